@@ -156,6 +156,17 @@ static void metrics_udp_kernel(const struct lb_udp_program *program, FILE *out)
 				 words[i]);
 }
 
+static void metrics_udp_assisted(const struct lb_udp_report *r, FILE *out)
+{
+	lb_metric_head(out, LB_METRIC_UDP_ASSISTED);
+	for (uint32_t i = 0; i < r->assistants_count; i++) {
+		char worker[16];
+
+		snprintf(worker, sizeof(worker), "%u", r->first_assistant + i);
+		lb_metric_sample(out, LB_METRIC_UDP_ASSISTED, r->assisted[i], worker);
+	}
+}
+
 static void metrics_udp(const struct lb_udp *udp, FILE *out)
 {
 	struct lb_udp_report r;
@@ -170,6 +181,8 @@ static void metrics_udp(const struct lb_udp *udp, FILE *out)
 	metrics_single(out, LB_METRIC_UDP_FLOWS, r.entries);
 	metrics_single(out, LB_METRIC_UDP_FLOWS_MAX, r.entries_max);
 	metrics_single(out, LB_METRIC_UDP_PORTS, r.ports);
+	if (r.assistants_count)
+		metrics_udp_assisted(&r, out);
 	if (r.program)
 		metrics_udp_kernel(r.program, out);
 }

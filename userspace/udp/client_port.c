@@ -10,6 +10,7 @@
 #include "base/cleanup.h"
 #include "host/networks.h"
 #include "kernel/steer/steer.h"
+#include "udp/offload/offload.h"
 
 /* --- flows with two ports, by the socket's ---------------------------------------------------- */
 
@@ -205,6 +206,7 @@ bool lb_udp_client_port_follow(struct lb_udp_entry *e)
 		return true;
 	if (client_port_is_local(e))
 		return false;
+	lb_udp_offload_end_check(e);
 	lb_udp_client_port_return(e);
 	lb_udp_ports_leave(&e->port, &key, true);
 	e->renew_ms = 0;

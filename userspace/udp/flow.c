@@ -204,6 +204,9 @@ void lb_udp_end(struct lb_udp_entry *e, enum lb_reason reason, int error)
 {
 	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
 
+	/* The client's next flow must not overtake this one, and a cut must be final. */
+	if (reason != LB_REASON_DONE)
+		lb_udp_outboxes_wait(e->udp->outboxes, e->marks[LB_LEG_CLIENT]);
 	lb_udp_rest(e);
 	flow_record_end(e, &client, reason, error);
 	lb_slots_release(&e->slots, &client);
@@ -328,6 +331,7 @@ void lb_udp_unwatch(struct lb_udp_entry *e)
 	if (!e->is_open)
 		return;
 	lb_list_remove(&e->sibling);
+	lb_udp_offload_end_check(e);
 	lb_udp_evict_spare(e);
 	lb_udp_tracked_leave(e);
 	e->is_open = false;

@@ -15,8 +15,9 @@
 #include "udp/range.h"
 #include "udp/target.h"
 
-/* The tag of a queued question is its flow's generation plus its entry. */
-#define TAG_OF_ANSWERS UINT64_MAX
+/* The tag of a queued question is its flow's generation plus its entry, and perhaps TAG_FRESH. */
+#define TAG_FRESH      (1ull << LB_UDP_STAGE_SHIFT) /* conntrack is asked before it leaves */
+#define TAG_OF_ANSWERS (UINT64_MAX & ~TAG_FRESH)
 /* A timer that fires later than this shows that the worker was held up. */
 #define PUNCTUAL_NS 3000000ull
 /* An iteration with this many events may have left other sockets for the next one. */
@@ -41,21 +42,15 @@ static void forward_drop(struct lb_udp *u, enum lb_udp_drop why, const struct lb
 
 static void forward_on_flush(struct lb_task *t)
 {
-	lb_udp_offload_flush(lb_container_of(t, struct lb_udp, flush));
+	lb_udp_offload_pass_on(lb_container_of(t, struct lb_udp, flush));
 }
 
 /* Datagrams of all sockets leave at the end of the iteration, so that few calls send them. */
-static void forward_flush_later(struct lb_udp *u)
+static void forward_send(struct lb_udp_entry *e, unsigned int leg, const struct lb_udp_parcel *p)
 {
-	if (!u->flush.queued)
-		lb_loop_defer(u->loop, &u->flush, forward_on_flush);
-}
-
-static void forward_send(struct lb_udp *u, struct lb_udp_socket s, const struct lb_udp_message *m,
-			 uint64_t tag)
-{
-	forward_flush_later(u);
-	lb_udp_io_send(u->io, s, m, tag);
+	if (!e->udp->flush.queued)
+		lb_loop_defer(e->udp->loop, &e->udp->flush, forward_on_flush);
+	lb_udp_io_send(e->udp->io, p, &e->marks[leg]);
 }
 
 /* Notes in the flow that <m> has come from <leg>. One that comes <again> is not counted. */
@@ -80,28 +75,22 @@ static enum lb_udp_verdict forward_note(struct lb_udp_entry *e, unsigned int leg
 
 /* --- questions -------------------------------------------------------------------------------- */
 
-static void forward_send_with_header(const struct lb_udp_entry *e, const struct lb_udp_message *m)
-{
-	const struct lb_udp_prefix header = lb_udp_proxy_header(lb_udp_flow_of(e));
-
-	forward_flush_later(e->udp);
-	lb_udp_io_send_behind(e->udp->io, e->port->socket, &header, m, forward_tag(e));
-}
-
 /* Sends the payload of <m> to the backend of <e>. False: <e> has just ended. */
 static bool forward_ask(struct lb_udp_entry *e, const struct lb_udp_message *m, bool again)
 {
-	struct lb_udp_message out = *m;
+	struct lb_udp_flow *f = lb_udp_flow_of(e);
+	struct lb_udp_parcel out = {.message = *m};
 
 	if (forward_note(e, LB_LEG_CLIENT, m, again) == LB_UDP_MISSED)
 		return false;
-	out.peer = lb_udp_target(e);
-	out.own = lb_udp_key_own(&lb_udp_flow_of(e)->side[LB_LEG_BACKEND].key);
-	lb_udp_flow_of(e)->has_header = e->rule->config->proxy_protocol != LB_PROXY_PROTOCOL_OFF;
-	if (lb_udp_flow_of(e)->has_header)
-		forward_send_with_header(e, &out);
-	else
-		forward_send(e->udp, e->port->socket, &out, forward_tag(e));
+	out.socket = e->port->socket;
+	out.message.peer = lb_udp_target(e);
+	out.message.own = lb_udp_key_own(&f->side[LB_LEG_BACKEND].key);
+	out.tag = forward_tag(e) | (lb_udp_offload_queue_check(e) ? TAG_FRESH : 0);
+	f->has_header = e->rule->config->proxy_protocol != LB_PROXY_PROTOCOL_OFF;
+	if (f->has_header)
+		out.prefix = lb_udp_proxy_header(f);
+	forward_send(e, LB_LEG_CLIENT, &out);
 	return true;
 }
 
@@ -324,7 +313,9 @@ static void forward_answer(struct lb_udp_entry *e, const struct lb_udp_message *
 		lb_udp_end(e, LB_REASON_DONE, 0);
 	socket = forward_socket_at(e->udp, &out.own, s);
 	if (socket && !lb_addr_is_any(&out.peer))
-		forward_send(e->udp, *socket, &out, TAG_OF_ANSWERS);
+		forward_send(e, LB_LEG_BACKEND,
+			     &(struct lb_udp_parcel){
+				     .socket = *socket, .message = out, .tag = TAG_OF_ANSWERS});
 	else
 		forward_drop(e->udp, LB_UDP_DROP_UNSENT, m);
 }
@@ -384,6 +375,26 @@ void lb_udp_catch_up(struct lb_udp_entry *e)
 		lb_udp_on_port(e->udp, e->port, EPOLLIN);
 }
 
+/* --- parcels ---------------------------------------------------------------------------------- */
+
+void lb_udp_before_sending(void *arg, const struct lb_udp_parcel *all, uint32_t count)
+{
+	struct lb_udp_entry *fresh[LB_UDP_SEND_MAX];
+	const struct lb_udp *u = arg;
+	uint32_t n = 0;
+
+	for (const struct lb_udp_parcel *p = all; p < all + count; p++) {
+		uint32_t entry = (uint32_t)p->tag;
+
+		/* The entry may have another flow by now, which has its own parcel. */
+		if (p->tag & TAG_FRESH && lb_udp_offload_awaits_check(&u->entries[entry]) &&
+		    (lb_udp_state(&u->opts.table.flows[entry]) ^ p->tag) < LB_UDP_GENERATION)
+			fresh[n++] = &u->entries[entry];
+	}
+	if (n)
+		lb_udp_offload_check(fresh, n);
+}
+
 /* Whether <error> of sendmsg(2) is about this datagram or this host, and not about the backend. */
 static bool forward_is_passing(int error)
 {
@@ -395,7 +406,7 @@ void lb_udp_on_unsent(void *arg, uint64_t tag, const struct lb_udp_message *m, i
 	struct lb_udp *u = arg;
 	struct lb_udp_entry *e = tag == TAG_OF_ANSWERS ? NULL : &u->entries[(uint32_t)tag];
 
-	if (e && forward_tag(e) != tag)
+	if (e && forward_tag(e) != (tag & ~TAG_FRESH))
 		e = NULL;
 	if (e && e->rule)
 		lb_udp_revoke_lease(e);

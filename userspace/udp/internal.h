@@ -3,7 +3,7 @@
  * What the files of udp/ share.
  *
  *   listener.c  the sockets that clients send to; range.c serves wide ranges of ports
- *   forward.c   finds the flow of each datagram, and sends it on
+ *   forward.c   finds the flow of each datagram, and sends it on: io.c, outbox.c and send.c
  *   begin.c     admits a client, and gives it a backend and a port
  *   source.c    the address that a flow leaves from; client_port.c if it is the client's
  *   retry.c     a backend has refused a datagram
@@ -96,6 +96,13 @@ enum lb_udp_extension {
 	LB_UDP_EXTENDED_ON_BUDGET,
 };
 
+/* The question to conntrack before a flow's first datagram leaves: see offload/offload.h. */
+enum lb_udp_check {
+	LB_UDP_NO_CHECK,
+	LB_UDP_CHECK_WANTED,
+	LB_UDP_CHECK_QUEUED,
+};
+
 /* What the daemon alone knows of an entry. It has the number of its struct lb_udp_flow. */
 struct lb_udp_entry {
 	struct lb_list node;    /* in lb_udp.open or lb_udp.free */
@@ -117,16 +124,18 @@ struct lb_udp_entry {
 	bool is_evictable;
 	enum lb_udp_extension extension : 8;
 	enum lb_carrier_id carrier : 8;
-	enum lb_why why : 8;     /* it is not in the kernel */
-	enum lb_why nat_why : 8; /* it has not begun there */
-	uint8_t counted_on;      /* with <is_open>: its index in lb_udp.on_path */
-	bool is_open;            /* from lb_udp_watch() until its port rests */
-	bool opening[2];         /* the gate of that leg is in lb_udp_offload.opening */
-	bool answered;           /* the first answer is counted */
-	bool served;             /* the backend has answered, or has long enough not refused */
-	bool moved;              /* it rests, and its flow goes on in another entry */
-	bool unawaited;          /* the stop does not wait for it */
-	uint16_t socket;         /* 1 + its index in lb_udp.flow_sockets; 0: it has none */
+	enum lb_why why : 8;         /* it is not in the kernel */
+	enum lb_why nat_why : 8;     /* it has not begun there */
+	uint8_t counted_on;          /* with <is_open>: its index in lb_udp.on_path */
+	bool is_open;                /* from lb_udp_watch() until its port rests */
+	bool opening[2];             /* the gate of that leg is in lb_udp_offload.opening */
+	bool answered;               /* the first answer is counted */
+	bool served;                 /* the backend has answered, or has long enough not refused */
+	bool moved;                  /* it rests, and its flow goes on in another entry */
+	bool unawaited;              /* the stop does not wait for it */
+	uint8_t check;               /* atomic: enum lb_udp_check */
+	uint16_t socket;             /* 1 + its index in lb_udp.flow_sockets; 0: it has none */
+	struct lb_udp_mark marks[2]; /* of the datagrams from that leg */
 };
 
 #define LB_UDP_BACKEND_LISTS 4096u
@@ -160,6 +169,7 @@ struct lb_udp {
 	bool paused; /* another daemon may write the table and read the sockets: see adopt.h */
 	struct lb_udp_offload *offload; /* NULL: the kernel forwards nothing */
 	struct lb_udp_io *io;
+	struct lb_udp_outboxes *outboxes;
 	struct lb_task flush;
 	struct lb_udp_ports *ports;
 	struct lb_udp_ranges *ranges;
@@ -298,6 +308,8 @@ void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events);
  * time, and must not go to the port's next client.
  */
 void lb_udp_catch_up(struct lb_udp_entry *e);
+/* The callbacks of struct lb_udp_sender. */
+void lb_udp_before_sending(void *arg, const struct lb_udp_parcel *all, uint32_t count);
 void lb_udp_on_unsent(void *arg, uint64_t tag, const struct lb_udp_message *m, int error);
 /* Sends <m>, which another backend has refused, to that of <e>. It was counted when it came. */
 void lb_udp_ask_again(struct lb_udp_entry *e, const struct lb_udp_message *m);

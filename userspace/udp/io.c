@@ -20,7 +20,9 @@
 #define BUFFERS (2 * LB_UDP_BATCH)
 /* The largest datagram fits. The cache line more keeps the buffers in different cache sets. */
 #define BUFFER_BYTES (65536u + 64u)
-#define QUEUE_MAX    BUFFERS
+#define QUEUE_MAX    LB_UDP_SEND_MAX
+/* While the outboxes hold parcels, they are looked at so often. */
+#define TICK_MS 1u
 /* Datagrams up to this size fit into the smallest MTU of IPv6, so the kernel can segment them. */
 #define JOIN_BYTES 1232u
 /* Many flows share the buffers of a socket. These hold some thousand small datagrams. */
@@ -36,42 +38,26 @@ union io_control {
 	char bytes[256];
 };
 
-struct io_item {
-	struct lb_udp_socket socket;
-	struct lb_udp_message message;
-	uint64_t tag;
-	int error; /* positive errno */
-	bool done;
-	struct lb_udp_prefix prefix;
-};
-
 /* The memory that one struct mmsghdr points to. */
 struct io_frame {
-	struct iovec iov[2];
+	struct iovec iov;
 	struct lb_addr name;
 	union io_control control;
 };
 
 struct lb_udp_io {
-	lb_udp_unsent_fn unsent;
-	void *arg;
+	struct lb_loop *loop;
+	struct lb_udp_sender sender;
+	struct lb_udp_outboxes *outboxes;
+	struct lb_timer tick;
 	uint32_t used; /* buffers that may hold a payload */
 	uint32_t queued;
-	struct io_item queue[QUEUE_MAX];
-	struct mmsghdr headers[QUEUE_MAX];
-	struct io_frame frames[QUEUE_MAX];
+	struct lb_udp_parcel queue[QUEUE_MAX];
+	struct lb_udp_mark *marks[QUEUE_MAX];
+	struct mmsghdr headers[LB_UDP_BATCH];
+	struct io_frame frames[LB_UDP_BATCH];
 	uint8_t buffers[BUFFERS][BUFFER_BYTES];
 };
-
-struct lb_udp_message lb_udp_message_at(const struct lb_udp_message *m, uint32_t i)
-{
-	struct lb_udp_message one = *m;
-
-	one.data += (size_t)i * m->size;
-	one.bytes = MIN(m->bytes - i * m->size, m->size);
-	one.size = (uint16_t)one.bytes;
-	return one;
-}
 
 static int io_turn_on(int fd, int level, int name)
 {
@@ -122,14 +108,25 @@ int lb_udp_socket_report_ports(struct lb_udp_socket s)
 				   : io_turn_on(s.fd, SOL_IPV6, IPV6_RECVORIGDSTADDR);
 }
 
-int lb_udp_io_new(struct lb_udp_io **ret, lb_udp_unsent_fn unsent, void *arg)
+static void io_on_tick(struct lb_timer *t)
+{
+	struct lb_udp_io *io = lb_container_of(t, struct lb_udp_io, tick);
+
+	lb_udp_outboxes_tick(io->outboxes);
+	lb_udp_io_pass_on(io);
+}
+
+int lb_udp_io_new(struct lb_udp_io **ret, struct lb_loop *loop, const struct lb_udp_sender *sender,
+		  struct lb_udp_outboxes *outboxes)
 {
 	struct lb_udp_io *io = calloc(1, sizeof(*io));
 
 	if (!io)
 		return -ENOMEM;
-	io->unsent = unsent;
-	io->arg = arg;
+	io->loop = loop;
+	io->sender = *sender;
+	io->outboxes = outboxes;
+	lb_timer_init(&io->tick, io_on_tick);
 	*ret = io;
 	return 0;
 }
@@ -145,17 +142,17 @@ void lb_udp_io_free(struct lb_udp_io **io)
 static void io_expect(struct lb_udp_io *io, uint32_t count)
 {
 	if (io->used + count > BUFFERS)
-		lb_udp_io_flush(io);
+		lb_udp_io_pass_on(io);
 	if (!io->queued)
 		io->used = 0;
 	for (uint32_t i = 0; i < count; i++) {
 		struct io_frame *f = &io->frames[i];
 
-		f->iov[0] = (struct iovec){io->buffers[io->used + i], BUFFER_BYTES};
+		f->iov = (struct iovec){io->buffers[io->used + i], BUFFER_BYTES};
 		io->headers[i].msg_hdr = (struct msghdr){
 			.msg_name = &f->name,
 			.msg_namelen = sizeof(f->name),
-			.msg_iov = f->iov,
+			.msg_iov = &f->iov,
 			.msg_iovlen = 1,
 			.msg_control = &f->control,
 			.msg_controllen = sizeof(f->control),
@@ -297,138 +294,66 @@ bool lb_udp_io_receive_error(struct lb_udp_io *io, struct lb_udp_socket s, struc
 
 /* --- sending ---------------------------------------------------------------------------------- */
 
-static void io_add_control(struct msghdr *msg, int level, int type, const void *data, size_t size)
-{
-	struct cmsghdr *c = (void *)((char *)msg->msg_control + msg->msg_controllen);
-
-	memset(c, 0, CMSG_SPACE(size));
-	c->cmsg_len = CMSG_LEN(size);
-	c->cmsg_level = level;
-	c->cmsg_type = type;
-	memcpy(CMSG_DATA(c), data, size);
-	msg->msg_controllen += CMSG_SPACE(size);
-}
-
-/* An IPv6 socket passes a message for an AF_INET address on to IPv4 (udpv6_sendmsg). */
-static struct msghdr io_compose(struct io_frame *f, const struct lb_udp_prefix *prefix,
-				const struct lb_udp_message *m)
-{
-	struct msghdr msg = {
-		.msg_name = &f->name,
-		.msg_namelen = lb_addr_len(&m->peer),
-		.msg_iov = f->iov,
-		.msg_control = &f->control,
-	};
-	bool v4 = m->peer.sa.sa_family == AF_INET;
-	int tos = m->tos;
-
-	f->name = m->peer;
-	if (prefix->bytes)
-		f->iov[msg.msg_iovlen++] = (struct iovec){(void *)prefix->data, prefix->bytes};
-	f->iov[msg.msg_iovlen++] = (struct iovec){(void *)m->data, m->bytes};
-	if (v4) {
-		struct in_pktinfo info = {.ipi_spec_dst = m->own.in4.sin_addr};
-
-		io_add_control(&msg, SOL_IP, IP_PKTINFO, &info, sizeof(info));
-	} else {
-		struct in6_pktinfo info = {m->own.in6.sin6_addr, m->peer.in6.sin6_scope_id};
-
-		io_add_control(&msg, SOL_IPV6, IPV6_PKTINFO, &info, sizeof(info));
-	}
-	if (tos)
-		io_add_control(&msg, v4 ? SOL_IP : SOL_IPV6, v4 ? IP_TOS : IPV6_TCLASS, &tos,
-			       sizeof(tos));
-	if (m->bytes > m->size)
-		io_add_control(&msg, SOL_UDP, UDP_SEGMENT, &m->size, sizeof(m->size));
-	return msg;
-}
-
-/*
- * Sends a message that sendmmsg(2) has not taken. Returns 0, or a positive errno with <m> reduced
- * to what is left.
- *
- * The error may have been that of an earlier datagram, which ICMP has left in the socket. Or the
- * kernel may refuse to segment: a datagram needs fragments, or the route has IPsec (udp_send_skb).
- */
-static int io_send_singly(int fd, const struct lb_udp_prefix *prefix, struct lb_udp_message *m)
-{
-	for (uint32_t left = lb_udp_message_count(m); left; left--) {
-		struct lb_udp_message one = lb_udp_message_at(m, 0);
-		struct io_frame frame;
-		struct msghdr msg = io_compose(&frame, prefix, &one);
-
-		/* The second call is for an error that ICMP has left since the batch. */
-		if (sendmsg(fd, &msg, MSG_DONTWAIT) < 0 &&
-		    (errno == EAGAIN || sendmsg(fd, &msg, MSG_DONTWAIT) < 0))
-			return errno;
-		m->data += one.bytes;
-		m->bytes -= one.bytes;
-	}
-	return 0;
-}
-
-/* Sends those of the <count> <items> that have the socket of the first. */
-static void io_send_group(struct lb_udp_io *io, struct io_item *items, uint32_t count)
-{
-	struct io_item *group[QUEUE_MAX];
-	int fd = items[0].socket.fd;
-	uint32_t n = 0;
-
-	for (uint32_t i = 0; i < count; i++) {
-		if (items[i].socket.fd != fd)
-			continue;
-		items[i].done = true;
-		io->headers[n].msg_hdr =
-			io_compose(&io->frames[n], &items[i].prefix, &items[i].message);
-		group[n++] = &items[i];
-	}
-	for (uint32_t i = 0; i < n;) {
-		int sent = sendmmsg(fd, &io->headers[i], n - i, MSG_DONTWAIT);
-
-		i += (uint32_t)MAX(sent, 0);
-		if (i < n) {
-			group[i]->error = io_send_singly(fd, &group[i]->prefix, &group[i]->message);
-			i++;
-		}
-	}
-}
-
-void lb_udp_io_flush(struct lb_udp_io *io)
+/* With <shares>, assistants may get the parcels. The reports of errors may queue further ones. */
+static void io_empty_queue(struct lb_udp_io *io, bool shares)
 {
 	while (io->queued) {
-		struct io_item failed[QUEUE_MAX];
-		uint32_t count = 0;
+		uint32_t count = lb_udp_outboxes_take(io->outboxes, io->queue, io->marks,
+						      io->queued, shares, lb_loop_now_ms(io->loop));
+		struct lb_udp_parcel failed[QUEUE_MAX];
+		uint32_t failures = 0;
 
-		for (uint32_t i = 0; i < io->queued; i++) {
-			if (!io->queue[i].done)
-				io_send_group(io, &io->queue[i], io->queued - i);
-			if (io->queue[i].error)
-				failed[count++] = io->queue[i];
-		}
-		io->queued = 0;
+		lb_udp_send_all(&io->sender, io->queue, count);
 		for (uint32_t i = 0; i < count; i++)
-			io->unsent(io->arg, failed[i].tag, &failed[i].message, failed[i].error);
+			if (io->queue[i].error)
+				failed[failures++] = io->queue[i];
+		io->queued = 0;
+		for (const struct lb_udp_parcel *p = failed; p < failed + failures; p++)
+			io->sender.unsent(io->sender.arg, p->tag, &p->message, p->error);
 	}
 }
 
-void lb_udp_io_send(struct lb_udp_io *io, struct lb_udp_socket s, const struct lb_udp_message *m,
-		    uint64_t tag)
+static void io_report_errors_of_outboxes(struct lb_udp_io *io)
 {
-	io->queue[io->queued++] = (struct io_item){.socket = s, .message = *m, .tag = tag};
-	if (io->queued == QUEUE_MAX)
-		lb_udp_io_flush(io);
+	struct lb_udp_parcel p;
+
+	for (void *payload; (payload = lb_udp_outboxes_collect(io->outboxes, &p)); free(payload)) {
+		io->sender.unsent(io->sender.arg, p.tag, &p.message, p.error);
+		io_empty_queue(io, false);
+	}
 }
 
-void lb_udp_io_send_behind(struct lb_udp_io *io, struct lb_udp_socket s,
-			   const struct lb_udp_prefix *prefix, const struct lb_udp_message *m,
-			   uint64_t tag)
+void lb_udp_io_pass_on(struct lb_udp_io *io)
 {
-	for (uint32_t i = 0; i < lb_udp_message_count(m); i++) {
-		io->queue[io->queued++] = (struct io_item){.socket = s,
-							   .message = lb_udp_message_at(m, i),
-							   .tag = tag,
-							   .prefix = *prefix};
+	io_empty_queue(io, true);
+	io_report_errors_of_outboxes(io);
+	if (!lb_udp_outboxes_are_busy(io->outboxes))
+		lb_timer_stop(io->loop, &io->tick);
+	else if (!io->tick.armed)
+		lb_timer_start(io->loop, &io->tick, TICK_MS);
+}
+
+/* A parcel goes into an outbox again only after a failure, and a client has few tries. */
+void lb_udp_io_flush(struct lb_udp_io *io)
+{
+	io_empty_queue(io, false);
+	while (lb_udp_outboxes_are_busy(io->outboxes)) {
+		lb_udp_outboxes_settle(io->outboxes);
+		io_report_errors_of_outboxes(io);
+	}
+	lb_timer_stop(io->loop, &io->tick);
+}
+
+void lb_udp_io_send(struct lb_udp_io *io, const struct lb_udp_parcel *p, struct lb_udp_mark *mark)
+{
+	uint32_t count = p->prefix.bytes ? lb_udp_message_count(&p->message) : 1;
+
+	for (uint32_t i = 0; i < count; i++) {
+		io->queue[io->queued] = *p;
+		if (p->prefix.bytes)
+			io->queue[io->queued].message = lb_udp_message_at(&p->message, i);
+		io->marks[io->queued++] = mark;
 		if (io->queued == QUEUE_MAX)
-			lb_udp_io_flush(io);
+			lb_udp_io_pass_on(io);
 	}
 }

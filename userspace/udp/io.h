@@ -1,43 +1,18 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Receives and sends datagrams in batches: recvmmsg(2) and sendmmsg(2), with UDP_GRO and
- * UDP_SEGMENT. A payload stays in the buffer that received it until it is sent. This file knows no
- * flow. One thread.
+ * Receives datagrams in batches, with recvmmsg(2) and UDP_GRO, and queues those that are to be
+ * sent. A payload stays in the buffer that received it until it is sent, or copied into an outbox
+ * (outbox.h). This file knows no flow. One thread.
  */
 #ifndef LB_UDP_IO_H
 #define LB_UDP_IO_H
 
 #include <stdint.h>
 
-#include "base/addr.h"
+#include "udp/outbox.h"
 
 /* Most messages that one call receives. */
 #define LB_UDP_BATCH 32u
-
-/* A datagram, or several of one peer that the kernel has joined. */
-struct lb_udp_message {
-	struct lb_addr peer; /* its sender or its receiver */
-	struct lb_addr own;  /* this host's address, without a port; no family: broadcast */
-	const uint8_t *data;
-	uint32_t bytes;
-	uint16_t size;     /* of each datagram; the last one may be shorter */
-	uint16_t own_port; /* after lb_udp_socket_report_ports(); else 0 */
-	uint8_t tos;       /* DSCP and ECN */
-};
-
-static inline uint32_t lb_udp_message_count(const struct lb_udp_message *m)
-{
-	return m->bytes > m->size ? (m->bytes + m->size - 1) / m->size : 1;
-}
-
-/* Returns the datagram of <m> with the number <i>. */
-struct lb_udp_message lb_udp_message_at(const struct lb_udp_message *m, uint32_t i);
-
-/* A socket. One of AF_INET6 may serve IPv4 too. */
-struct lb_udp_socket {
-	int fd;
-	int family;
-};
 
 /*
  * Gives a socket large buffers, and makes it report what struct lb_udp_message needs. Returns 0 or
@@ -55,16 +30,10 @@ void lb_udp_socket_serve_many(struct lb_udp_socket s);
 
 struct lb_udp_io;
 
-/*
- * Is told of a message that the kernel did not take. <tag> is that of lb_udp_io_send(), and <error>
- * a positive errno. It may send <m> elsewhere.
- */
-typedef void (*lb_udp_unsent_fn)(void *arg, uint64_t tag, const struct lb_udp_message *m,
-				 int error);
-
-/* Returns 0 or -ENOMEM. */
-int lb_udp_io_new(struct lb_udp_io **ret, lb_udp_unsent_fn unsent, void *arg);
-/* Does nothing for NULL inside. */
+/* <loop> is that of the thread that uses it. <outboxes> is borrowed. Returns 0 or -ENOMEM. */
+int lb_udp_io_new(struct lb_udp_io **ret, struct lb_loop *loop, const struct lb_udp_sender *sender,
+		  struct lb_udp_outboxes *outboxes);
+/* Call this after a flush. Does nothing for NULL inside. */
 void lb_udp_io_free(struct lb_udp_io **io);
 
 /*
@@ -93,26 +62,14 @@ bool lb_udp_io_receive_error(struct lb_udp_io *io, struct lb_udp_socket s,
 			     struct lb_udp_error *ret);
 
 /*
- * Queues <m> for <s>. A full queue is flushed, so <unsent> may be called. The messages of one
- * socket leave in their order.
+ * Queues <p>. A full queue is passed on, so <unsent> may be called. Parcels with the same socket
+ * and <mark> leave in their order. With a prefix, each datagram leaves on its own, behind a copy of
+ * it, and <unsent> gets it without the prefix.
  */
-void lb_udp_io_send(struct lb_udp_io *io, struct lb_udp_socket s, const struct lb_udp_message *m,
-		    uint64_t tag);
-
-#define LB_UDP_PREFIX_MAX 52u
-
-struct lb_udp_prefix {
-	uint8_t bytes;
-	uint8_t data[LB_UDP_PREFIX_MAX];
-};
-/*
- * Like lb_udp_io_send(), but each datagram of <m> leaves on its own, behind a copy of <prefix>.
- * <unsent> gets it without the prefix.
- */
-void lb_udp_io_send_behind(struct lb_udp_io *io, struct lb_udp_socket s,
-			   const struct lb_udp_prefix *prefix, const struct lb_udp_message *m,
-			   uint64_t tag);
-/* Sends all that is queued. Call this before a socket is closed. */
+void lb_udp_io_send(struct lb_udp_io *io, const struct lb_udp_parcel *p, struct lb_udp_mark *mark);
+/* Empties the queue. Its parcels may leave a little later: lb_udp_outboxes_hold(). */
+void lb_udp_io_pass_on(struct lb_udp_io *io);
+/* Returns when all parcels have left, and all errors are reported. Call this before close(2). */
 void lb_udp_io_flush(struct lb_udp_io *io);
 
 #endif

@@ -26,6 +26,7 @@ struct lb_udp_report lb_udp_report(const struct lb_udp *u)
 		.entries_max = meta->entries,
 		.ports = lb_count_read(&u->opts.fds->ports),
 		.program = u->opts.program,
+		.first_assistant = u->opts.first_assistant,
 		.late = lb_count_read(&u->late),
 	};
 
@@ -33,6 +34,7 @@ struct lb_udp_report lb_udp_report(const struct lb_udp *u)
 		r.dropped[i] = lb_count_read(&u->opts.account->ends.dropped[i]);
 	for (size_t i = 0; i < LB_CARRIER_MAX_; i++)
 		r.on_path[i] = lb_count_read(&u->on_path[i]);
+	r.assistants_count = lb_udp_outboxes_report(u->outboxes, r.assisted);
 	return r;
 }
 

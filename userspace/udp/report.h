@@ -15,6 +15,8 @@ struct lb_udp_report {
 	uint64_t on_path
 		[LB_CARRIER_MAX_]; /* open flows, by their path when they were last counted */
 	uint64_t dropped[LB_UDP_DROP_MAX_];
+	uint64_t assisted[LB_UDP_OUTBOXES_MAX]; /* datagrams that each assistant has sent */
+	uint32_t first_assistant, assistants_count;
 	const struct lb_udp_program *program; /* has further counters; may be NULL */
 };
 

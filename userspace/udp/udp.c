@@ -32,6 +32,7 @@ int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 		.flush = udp_flush,
 		.arg = u,
 	};
+	const struct lb_udp_sender sender = {lb_udp_before_sending, lb_udp_on_unsent, u};
 	int err;
 
 	if (!u)
@@ -47,7 +48,9 @@ int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 	u->entries = calloc(opts->table.meta->entries, sizeof(*u->entries));
 	if (!u->entries)
 		return -ENOMEM;
-	err = lb_udp_io_new(&u->io, lb_udp_on_unsent, u) ?: lb_udp_ranges_new(u);
+	err = lb_udp_outboxes_new(&u->outboxes, &sender, opts->assistants, opts->assistants_count);
+	if (!err)
+		err = lb_udp_io_new(&u->io, u->loop, &sender, u->outboxes) ?: lb_udp_ranges_new(u);
 	if (!err)
 		err = lb_udp_evict_new(u);
 	if (!err)
@@ -98,6 +101,7 @@ void lb_udp_free(struct lb_udp **pu)
 	lb_udp_tracked_free(u);
 	lb_udp_ports_free(&u->ports);
 	lb_udp_io_free(&u->io);
+	lb_udp_outboxes_free(&u->outboxes);
 	free(u->entries);
 	free(u);
 }

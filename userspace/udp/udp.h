@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * The flows of all rules with `protocol: udp`. One worker runs them, so they need no lock, and a
- * client has one flow however many processors receive its datagrams. That worker's thread only,
- * unless a comment says otherwise.
+ * client has one flow however many processors receive its datagrams. Other workers help it to send
+ * (outbox.h). The UDP worker's thread only, unless a comment says otherwise.
  */
 #ifndef LB_UDP_UDP_H
 #define LB_UDP_UDP_H
@@ -10,6 +10,7 @@
 #include "base/fd_budget.h"
 #include "flow/store.h"
 #include "loop/loop.h"
+#include "udp/outbox.h"
 #include "udp/table/table.h"
 
 struct lb_steer;
@@ -18,6 +19,9 @@ struct lb_udp;
 /* All pointers are borrowed. */
 struct lb_udp_opts {
 	struct lb_account *account;
+	/* The loops of the workers from <first_assistant> on. */
+	struct lb_loop *assistants[LB_UDP_OUTBOXES_MAX];
+	uint32_t first_assistant, assistants_count;
 	struct lb_udp_table table;
 	struct lb_udp_program *program; /* that works on <table>; NULL: <why> there is none */
 	enum lb_why why;

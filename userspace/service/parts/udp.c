@@ -4,6 +4,7 @@
 
 #include <poll.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "base/log.h"
 #include "base/plural.h"
@@ -88,6 +89,10 @@ static int udp_part_join(struct lb_service *s)
 
 	if (!s->udp_store || env->udp)
 		return 0;
+	opts.assistants_count = MIN(lb_service_udp_worker(s), LB_UDP_OUTBOXES_MAX);
+	opts.first_assistant = lb_service_udp_worker(s) - opts.assistants_count;
+	for (uint32_t i = 0; i < opts.assistants_count; i++)
+		opts.assistants[i] = s->envs[opts.first_assistant + i]->carrier.loop;
 	opts.table = s->udp_store->table;
 	opts.program = s->udp_store->program;
 	opts.why = s->udp_store->why;

@@ -49,17 +49,15 @@ bool lb_udp_conntrack_is_helped(struct lb_udp_offload *o, const struct lb_udp_fl
 	return helped;
 }
 
-void lb_udp_conntrack_check_fresh(struct lb_udp_entry *const *entries, uint32_t count)
+_Static_assert(LB_UDP_SEND_MAX <= LB_CONNTRACK_BATCH, "one request for a batch of parcels");
+
+uint64_t lb_udp_conntrack_find_shared(struct lb_udp_entry *const *entries, uint32_t count)
 {
 	struct lb_tuple answers[LB_CONNTRACK_BATCH] = {0};
-	uint64_t taken;
 
 	for (uint32_t i = 0; i < count; i++)
 		answers[i] = lb_udp_tuple_of(lb_udp_flow_of(entries[i]), LB_LEG_BACKEND, false);
-	taken = lb_conntrack_translated(answers, count);
-	for (uint32_t i = 0; i < count; i++)
-		lb_udp_flow_of(entries[i])->side[LB_LEG_BACKEND].proof =
-			taken >> i & 1 ? LB_UDP_TRANSLATED : LB_UDP_UNSHARED;
+	return lb_conntrack_translated(answers, count);
 }
 
 bool lb_udp_conntrack_prove(struct lb_udp_entry *e, unsigned int leg)

@@ -27,6 +27,8 @@
  * would also count the time in which the daemon could not read, as under a CPU quota.
  */
 #define ORDER_TICKS 50u
+/* A gate waits so many ticks for its outbox to run empty. Then the worker empties all outboxes. */
+#define OUTBOX_TICKS 2u
 /* In this time the daemon reads all that a listener holds. */
 #define STALE_MS 1000u
 /* A larger datagram may have come in fragments, which the program does not look at. */
@@ -112,8 +114,29 @@ static void offload_set_gate(struct lb_udp_entry *e, unsigned int leg, uint32_t 
 	__atomic_store_n(&lb_udp_flow_of(e)->side[leg].gate, gate, __ATOMIC_RELEASE);
 }
 
+static void offload_set_check(struct lb_udp_entry *e, enum lb_udp_check check)
+{
+	__atomic_store_n(&e->check, (uint8_t)check, __ATOMIC_RELEASE);
+}
+
+bool lb_udp_offload_queue_check(struct lb_udp_entry *e)
+{
+	if (__atomic_load_n(&e->check, __ATOMIC_RELAXED) != LB_UDP_CHECK_WANTED)
+		return false;
+	offload_set_check(e, LB_UDP_CHECK_QUEUED);
+	return true;
+}
+
+void lb_udp_offload_end_check(struct lb_udp_entry *e)
+{
+	if (lb_udp_offload_awaits_check(e))
+		lb_udp_outboxes_wait(e->udp->outboxes, e->marks[LB_LEG_CLIENT]);
+	offload_set_check(e, LB_UDP_NO_CHECK);
+}
+
 void lb_udp_offload_close_gates(struct lb_udp_entry *e)
 {
+	lb_udp_offload_end_check(e);
 	offload_set_gate(e, LB_LEG_CLIENT, 0);
 	offload_set_gate(e, LB_LEG_BACKEND, 0);
 }
@@ -121,23 +144,23 @@ void lb_udp_offload_close_gates(struct lb_udp_entry *e)
 /* No answer can wait in a socket before the first question has left. */
 static void offload_expect_answers(struct lb_udp_entry *e)
 {
-	if (!offload_why_not(e))
-		offload_set_gate(e, LB_LEG_BACKEND, e->udp->opts.table.meta->epoch);
+	offload_set_gate(e, LB_LEG_BACKEND,
+			 __atomic_load_n(&e->udp->opts.table.meta->epoch, __ATOMIC_RELAXED));
 }
 
-static void offload_check_fresh(struct lb_udp_offload *o)
+void lb_udp_offload_check(struct lb_udp_entry *const *entries, uint32_t count)
 {
-	uint32_t count = 0;
+	uint64_t shared = lb_udp_conntrack_find_shared(entries, count);
 
-	for (uint32_t i = 0; i < o->fresh_count; i++)
-		if (o->fresh[i]->rule &&
-		    lb_udp_flow_of(o->fresh[i])->side[LB_LEG_BACKEND].proof == LB_UDP_UNCHECKED)
-			o->fresh[count++] = o->fresh[i];
-	o->fresh_count = 0;
-	if (count)
-		lb_udp_conntrack_check_fresh(o->fresh, count);
-	for (uint32_t i = 0; i < count; i++)
-		offload_expect_answers(o->fresh[i]);
+	for (uint32_t i = 0; i < count; i++) {
+		bool is_shared = shared >> i & 1;
+
+		__atomic_store_n(&lb_udp_flow_of(entries[i])->side[LB_LEG_BACKEND].proof,
+				 is_shared ? LB_UDP_TRANSLATED : LB_UDP_UNSHARED, __ATOMIC_RELAXED);
+		if (!is_shared)
+			offload_expect_answers(entries[i]);
+		offload_set_check(entries[i], LB_UDP_NO_CHECK);
+	}
 }
 
 void lb_udp_offload_begin(struct lb_udp_entry *e)
@@ -163,9 +186,7 @@ void lb_udp_offload_begin(struct lb_udp_entry *e)
 	} else if (!lb_udp_conntrack_may_share(o)) {
 		f->side[LB_LEG_BACKEND].proof = LB_UDP_UNSHARED;
 	} else {
-		if (o->fresh_count == LB_CONNTRACK_BATCH)
-			offload_check_fresh(o);
-		o->fresh[o->fresh_count++] = e;
+		offload_set_check(e, LB_UDP_CHECK_WANTED);
 		return;
 	}
 	offload_expect_answers(e);
@@ -194,8 +215,8 @@ void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int leg, const struc
 		return;
 	/* This also finds NAT that conntrack does not show: in another zone, or without state. */
 	if (leg == LB_LEG_BACKEND && !f->side[leg].seen && m->size <= NEVER_CUT_BYTES) {
-		f->side[leg].proof = LB_UDP_TRANSLATED;
 		lb_udp_offload_close_gates(e);
+		f->side[leg].proof = LB_UDP_TRANSLATED;
 		lb_udp_conntrack_saw_nat(o);
 	}
 	if (leg == LB_LEG_CLIENT && f->side[LB_LEG_BACKEND].proof == LB_UDP_UNTRANSLATED)
@@ -256,6 +277,11 @@ static bool offload_try_gate(struct lb_udp_entry *e, const struct lb_udp_opening
 
 	if (!e->rule || was == epoch || offload_why_not(e))
 		return true;
+	/* The program would overtake the datagram, and conntrack may not know it yet. */
+	if (lb_udp_outboxes_hold(e->udp->outboxes, e->marks[w->leg])) {
+		e->udp->offload->wants_flush |= e->udp->offload->ticks - w->since >= OUTBOX_TICKS;
+		return false;
+	}
 	if (!lb_udp_conntrack_prove(e, w->leg)) {
 		lb_udp_offload_close_gates(e);
 		return true;
@@ -288,15 +314,22 @@ static void offload_try_gates(struct lb_udp_offload *o, bool open)
 	o->opens_at_once = false;
 }
 
+static void offload_after_sending(struct lb_udp *u)
+{
+	if (!u->paused && u->offload && u->offload->opens_at_once)
+		offload_try_gates(u->offload, true);
+}
+
+void lb_udp_offload_pass_on(struct lb_udp *u)
+{
+	lb_udp_io_pass_on(u->io);
+	offload_after_sending(u);
+}
+
 void lb_udp_offload_flush(struct lb_udp *u)
 {
-	struct lb_udp_offload *o = u->paused ? NULL : u->offload;
-
-	if (o)
-		offload_check_fresh(o);
 	lb_udp_io_flush(u->io);
-	if (o && o->opens_at_once)
-		offload_try_gates(o, true);
+	offload_after_sending(u);
 }
 
 void lb_udp_offload_follow_rule(struct lb_udp_entry *e)
@@ -458,7 +491,10 @@ static void offload_on_tick(struct lb_timer *t)
 	o->is_busy = false;
 	lb_udp_offload_collect(o->udp);
 	o->opens_at_once = true;
-	lb_udp_offload_flush(o->udp);
+	if (o->wants_flush)
+		lb_udp_io_flush(o->udp->io);
+	o->wants_flush = false;
+	lb_udp_offload_pass_on(o->udp);
 }
 
 /* --- start and end ---------------------------------------------------------------------------- */

@@ -33,6 +33,7 @@ struct lb_udp_offload {
 	struct lb_timer tick; /* runs while the ring is polled or a gate waits */
 	bool is_busy;         /* the ring has had records since the last tick */
 	bool opens_at_once;   /* after the next flush, and not at the next tick */
+	bool wants_flush;     /* a gate has waited too long for its outbox */
 	uint64_t ticks;
 	uint32_t opening_count;
 	struct lb_udp_opening {
@@ -40,9 +41,6 @@ struct lb_udp_offload {
 		uint64_t since; /* <ticks> when the gate began to wait */
 		uint32_t entry, leg;
 	} opening[LB_UDP_OPENING_MAX];
-	/* New flows whose addresses a masqueraded connection may have. */
-	uint32_t fresh_count;
-	struct lb_udp_entry *fresh[LB_CONNTRACK_BATCH];
 	/* What conntrack has told about helpers, by a hash of the listener. */
 	struct lb_udp_help {
 		uint64_t asked_ms;
@@ -68,7 +66,8 @@ void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int leg,
 void lb_udp_offload_close_gates(struct lb_udp_entry *e);
 /* This host has refused to send a question of <e>, so the program must not send the next ones. */
 void lb_udp_offload_refused(struct lb_udp_entry *e);
-/* Sends the datagrams that are queued, and opens the gates behind them. */
+/* lb_udp_io_pass_on() and lb_udp_io_flush(). Both open the gates behind what has left. */
+void lb_udp_offload_pass_on(struct lb_udp *u);
 void lb_udp_offload_flush(struct lb_udp *u);
 /* Ends the flows whose last answer the kernel has forwarded. No system call. */
 void lb_udp_offload_collect(struct lb_udp *u);
@@ -85,6 +84,27 @@ static inline bool lb_udp_gate_is_open(const struct lb_udp_entry *e, unsigned in
 	       e->udp->opts.table.meta->epoch;
 }
 
+/* --- the check of a new flow ------------------------------------------------------------------ */
+
+/*
+ * A masqueraded connection may have the addresses of a new flow. So the thread that sends its first
+ * question asks conntrack, sets the proof, and opens the gate for answers. Until then the UDP
+ * worker must call lb_udp_offload_end_check() before it changes the flow's keys, proof or gates.
+ */
+
+/* A question of <e> is being queued. Returns whether it is to bring about the check. */
+bool lb_udp_offload_queue_check(struct lb_udp_entry *e);
+/* Checks <count> flows that await it, LB_UDP_SEND_MAX at most. Any thread. */
+void lb_udp_offload_check(struct lb_udp_entry *const *entries, uint32_t count);
+/* Waits for the check of <e>, or cancels it if no outbox has its question yet. */
+void lb_udp_offload_end_check(struct lb_udp_entry *e);
+
+/* Any thread. */
+static inline bool lb_udp_offload_awaits_check(const struct lb_udp_entry *e)
+{
+	return __atomic_load_n(&e->check, __ATOMIC_ACQUIRE) == LB_UDP_CHECK_QUEUED;
+}
+
 /* --- offload/conntrack.c ---------------------------------------------------------------------- */
 
 /* Whether a firewall or NAT of this host may track flows. Usually no system call. */
@@ -95,8 +115,8 @@ void lb_udp_conntrack_saw_nat(struct lb_udp_offload *o);
 bool lb_udp_conntrack_may_share(const struct lb_udp_offload *o);
 /* Whether a helper reads the client's side of the new flow <f>. Usually no system call. */
 bool lb_udp_conntrack_is_helped(struct lb_udp_offload *o, const struct lb_udp_flow *f);
-/* Sets the proof of <count> new flows, LB_CONNTRACK_BATCH at most, before their first question. */
-void lb_udp_conntrack_check_fresh(struct lb_udp_entry *const *entries, uint32_t count);
+/* Returns a set with bit i if NAT has given away the addresses of entries[i]. Any thread. */
+uint64_t lb_udp_conntrack_find_shared(struct lb_udp_entry *const *entries, uint32_t count);
 /* Improves the proof of <e> after a question. Returns whether the gate of <leg> may open. */
 bool lb_udp_conntrack_prove(struct lb_udp_entry *e, unsigned int leg);
 
