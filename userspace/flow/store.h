@@ -13,6 +13,7 @@
 
 #include "account/account.h"
 #include "flow/snapshot.h"
+#include "loop/rota.h"
 
 /* A slice is the work for one event-loop iteration. It ends when its prices add up to this. */
 #define LB_FLOW_SLICE           8192u
@@ -110,8 +111,8 @@ struct lb_flow_store {
 	uint32_t worker;
 };
 
-/* All stores of the daemon: a worker has its sessions, and may have tables for TCP and UDP. */
-#define LB_FLOW_STORES_MAX (3 * LB_WORKERS_MAX)
+/* All stores of the daemon: the sessions of each worker, TCP's flow tables, and UDP's. */
+#define LB_FLOW_STORES_MAX (LB_WORKERS_MAX + LB_ROTA_SEATS_MAX + 1)
 struct lb_flow_stores {
 	struct lb_flow_store *all[LB_FLOW_STORES_MAX];
 	uint32_t count; /* atomic */

@@ -8,7 +8,7 @@
 
 #include "service/internal.h"
 
-/* Worker 0 has the grafted flows of TCP, so UDP takes the other end. */
+/* The first workers have the flow tables of TCP, so UDP takes the other end. */
 static inline uint32_t lb_service_udp_worker(const struct lb_service *s)
 {
 	return s->workers_count - 1;
