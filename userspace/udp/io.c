@@ -313,12 +313,27 @@ static void io_empty_queue(struct lb_udp_io *io, bool shares)
 	}
 }
 
+/*
+ * An assistant may have got the error that ICMP has left in the socket for another flow: reading
+ * the error queue sets it anew (sock_dequeue_err_skb). So the parcel gets a try without a race.
+ */
+static void io_send_again(struct lb_udp_io *io, struct lb_udp_parcel *p)
+{
+	if (p->error == EAGAIN)
+		return;
+	lb_udp_outboxes_settle(io->outboxes);
+	p->error = 0;
+	lb_udp_send_all(&io->sender, p, 1);
+}
+
 static void io_report_errors_of_outboxes(struct lb_udp_io *io)
 {
 	struct lb_udp_parcel p;
 
 	for (void *payload; (payload = lb_udp_outboxes_collect(io->outboxes, &p)); free(payload)) {
-		io->sender.unsent(io->sender.arg, p.tag, &p.message, p.error);
+		io_send_again(io, &p);
+		if (p.error)
+			io->sender.unsent(io->sender.arg, p.tag, &p.message, p.error);
 		io_empty_queue(io, false);
 	}
 }
