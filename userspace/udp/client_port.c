@@ -207,6 +207,8 @@ bool lb_udp_client_port_follow(struct lb_udp_entry *e)
 	if (client_port_is_local(e))
 		return false;
 	lb_udp_offload_end_check(e);
+	/* Questions that are under way still need the old port's translation. */
+	lb_udp_outboxes_wait(e->udp->outboxes, e->marks[LB_LEG_CLIENT]);
 	lb_udp_client_port_return(e);
 	lb_udp_ports_leave(&e->port, &key, true);
 	e->renew_ms = 0;

@@ -204,7 +204,7 @@ void lb_udp_end(struct lb_udp_entry *e, enum lb_reason reason, int error)
 {
 	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
 
-	/* The client's next flow must not overtake this one, and a cut must be final. */
+	/* Questions in an outbox must leave before those of the client's next flow. */
 	if (reason != LB_REASON_DONE)
 		lb_udp_outboxes_wait(e->udp->outboxes, e->marks[LB_LEG_CLIENT]);
 	lb_udp_rest(e);

@@ -278,7 +278,8 @@ static bool offload_try_gate(struct lb_udp_entry *e, const struct lb_udp_opening
 	if (!e->rule || was == epoch || offload_why_not(e))
 		return true;
 	/* The program would overtake the datagram, and conntrack may not know it yet. */
-	if (lb_udp_outboxes_hold(e->udp->outboxes, e->marks[w->leg])) {
+	if (lb_udp_outboxes_hold(e->udp->outboxes, e->marks[w->leg]) ||
+	    lb_udp_offload_awaits_check(e)) {
 		e->udp->offload->wants_flush |= e->udp->offload->ticks - w->since >= OUTBOX_TICKS;
 		return false;
 	}
