@@ -10,7 +10,8 @@
  *  O1  One thread at a time sends the parcels of an outbox, in their order.
  *  O2  While a parcel is in an outbox, later ones with its mark take that outbox, or wait for it.
  *  O3  No parcel depends on an assistant that is busy with other work: the UDP worker sends what
- *      has waited for a tick. It waits only for an assistant that is just sending.
+ *      has waited for a tick. It waits only for an assistant that is just sending, which includes
+ *      its question to conntrack.
  *  O4  A mark that has got an outbox keeps it for LB_UDP_OUTBOX_STAY_MS. Processors may use
  *      different queues of a card (XPS), where a flow that often changed its thread would lose its
  *      order.

@@ -205,12 +205,21 @@ static bool ports_may_trim(const struct lb_udp_ports *p, const struct lb_udp_por
 		!lb_fd_budget_allows_port(p->opts.fds, false) || ports_is_wanted(port));
 }
 
+static bool ports_have_any_to_trim(const struct lb_udp_ports *p)
+{
+	for (uint32_t at = 0; at < p->open_count; at++)
+		if (ports_may_trim(p, &p->by_number[p->open[at]]))
+			return true;
+	return false;
+}
+
 static void ports_on_trim(struct lb_timer *t)
 {
 	struct lb_udp_ports *p = lb_container_of(t, struct lb_udp_ports, trim);
 	uint32_t closed = 0;
 
-	if (p->opts.flush)
+	/* A flush may have to wait for other workers. */
+	if (p->opts.flush && ports_have_any_to_trim(p))
 		p->opts.flush(p->opts.arg);
 	p->drawn = 0;
 	for (uint32_t at = 0; at < p->open_count && closed < TRIM_MAX && !p->held;) {
