@@ -261,6 +261,15 @@ int lb_udp_program_write_route(void *program, const struct lb_prefix_route *w, b
 		      : bpf_map_update_elem(fd, &w->prefix, &w->value, BPF_ANY);
 }
 
+bool lb_udp_program_is_bridged(const struct lb_udp_program *p, const lb_mapped_ip peer)
+{
+	const struct lb_nat_prefix key = {128, {peer[0], peer[1], peer[2], peer[3]}};
+	struct lb_nat_route route;
+
+	return !bpf_map_lookup_elem(bpf_map__fd(p->skel->maps.lb_udp_ways), &key, &route) &&
+	       route.closed == LB_NAT_ROUTE_BRIDGE;
+}
+
 uint64_t lb_udp_program_count(const struct lb_udp_program *p, enum lb_udp_pass which)
 {
 	return lb_object_count(bpf_map__fd(p->skel->maps.lb_udp_counts), which);

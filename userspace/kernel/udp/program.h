@@ -64,6 +64,8 @@ uint32_t lb_udp_program_consume(struct lb_udp_program *p, void (*fn)(void *arg, 
 /* Lets a stock serve <address>; with NULL none does. 0 or -errno. */
 int lb_udp_program_serve(const struct lb_udp_program *p, const struct lb_udp_address *address,
 			 const struct lb_udp_served *served);
+/* Whether the route to <peer> leads over a bridge with br_netfilter. Any thread. */
+bool lb_udp_program_is_bridged(const struct lb_udp_program *p, const lb_mapped_ip peer);
 /* An lb_routes_write_fn for the struct lb_udp_program <program>. Any thread. */
 int lb_udp_program_write_route(void *program, const struct lb_prefix_route *w, bool remove);
 /* The datagrams that this program has treated so. Any thread. */

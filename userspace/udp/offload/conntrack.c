@@ -78,17 +78,19 @@ static void udp_conntrack_prove_for_bridges(struct lb_udp_flow *f)
 	bool plain = udp_conntrack_is_plain(f, LB_LEG_CLIENT) &&
 		     udp_conntrack_is_plain(f, LB_LEG_BACKEND);
 
-	f->side[LB_LEG_CLIENT].proof =
-		plain || !lb_conntrack_is_used_now() ? LB_UDP_UNTRANSLATED : LB_UDP_UNSHARED;
+	plain = plain || (!lb_conntrack_is_used_now() && !lb_conntrack_is_denied());
+	f->side[LB_LEG_CLIENT].proof = plain ? LB_UDP_UNTRANSLATED : LB_UDP_UNSHARED;
 }
 
 bool lb_udp_conntrack_prove(struct lb_udp_entry *e, unsigned int leg)
 {
 	struct lb_udp_flow *f = lb_udp_flow_of(e);
 	struct lb_udp_side *client = &f->side[LB_LEG_CLIENT], *backend = &f->side[LB_LEG_BACKEND];
+	const struct lb_udp_host *host = e->udp->offload->host;
 	struct lb_tuple answers;
 
-	if (client->proof == LB_UDP_UNCHECKED && lb_udp_host_has_bridges(e->udp->offload->host))
+	if (client->proof == LB_UDP_UNCHECKED && (lb_udp_host_is_bridged(host, client->key.peer) ||
+						  lb_udp_host_is_bridged(host, backend->key.peer)))
 		udp_conntrack_prove_for_bridges(f);
 	if (client->proof == LB_UDP_UNSHARED &&
 	    __atomic_load_n(&f->side[leg].left, __ATOMIC_RELAXED) == LB_UDP_PASS_BRIDGE)

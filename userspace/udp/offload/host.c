@@ -162,9 +162,10 @@ bool lb_udp_host_forwards(const struct lb_udp_host *h)
 	return __atomic_load_n(&h->forwards, __ATOMIC_RELAXED);
 }
 
-bool lb_udp_host_has_bridges(const struct lb_udp_host *h)
+bool lb_udp_host_is_bridged(const struct lb_udp_host *h, const lb_mapped_ip peer)
 {
-	return __atomic_load_n(&h->has_bridges, __ATOMIC_SEQ_CST);
+	return __atomic_load_n(&h->has_bridges, __ATOMIC_SEQ_CST) &&
+	       lb_udp_program_is_bridged(h->program, peer);
 }
 
 void lb_udp_host_free(struct lb_udp_host **ph)

@@ -8,6 +8,8 @@
 
 #include <stdbool.h>
 
+#include <lb/address.h>
+
 struct lb_udp_host;
 struct lb_udp_program;
 
@@ -17,8 +19,8 @@ int lb_udp_host_new(struct lb_udp_host **ret, struct lb_udp_program *program);
 int lb_udp_host_follow(struct lb_udp_host *h);
 /* Whether this host routes packets of others, so that it may masquerade them. Any thread. */
 bool lb_udp_host_forwards(const struct lb_udp_host *h);
-/* Whether any route leads over a bridge with br_netfilter. Any thread. */
-bool lb_udp_host_has_bridges(const struct lb_udp_host *h);
+/* Whether <peer> is behind a bridge with br_netfilter. Any thread. */
+bool lb_udp_host_is_bridged(const struct lb_udp_host *h, const lb_mapped_ip peer);
 /* In the main thread, or while that waits for the caller. Does nothing for NULL inside. */
 void lb_udp_host_free(struct lb_udp_host **h);
 
