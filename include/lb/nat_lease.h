@@ -11,7 +11,8 @@
  *
  * CLAIMS. Masquerading gives a container any port that is not in conntrack's table. So, where
  * conntrack is in use, the daemon makes entries for the ports that the program will take next. It
- * lists the ports that other connections have. The program asks for more before they run out.
+ * lists the ports that other connections have. The program asks for more before they run out. On a
+ * host without NAT, the daemon answers that all ports are claimed, and makes no entries.
  *
  * LOCAL. Our SYN to a backend on this host begins in PREROUTING, and conntrack follows its
  * connection, so it needs no claim. But it passes the NAT rules of that chain, which the SYN of a
