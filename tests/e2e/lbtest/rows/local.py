@@ -92,18 +92,18 @@ def untracked_in_both_directions(s):
     s.run("iptables -t raw -I PREROUTING -i lo -j CT --notrack; "
           "iptables -t raw -I OUTPUT -o lo -j CT --notrack")
     start(s)
-    s.path, s.warms = "lease", False
+    s.path, s.graft, s.warms = "lease", "firewall", False
     s.expect("A A A")
 
 
 @row
 def untracked_in_output_alone(s):
-    """Conntrack would see the SYN of the path nat and not its answer, and call the rest invalid."""
+    """Conntrack would see packets that a program hands to the backend, and call them invalid."""
     firewall(s)
     s.run("iptables -t raw -I OUTPUT -o lo -j CT --notrack; "
           "iptables -t mangle -I PREROUTING -m conntrack --ctstate INVALID -j DROP")
     start(s)
-    s.path, s.warms = "lease", False
+    s.path, s.graft, s.warms = "lease", "firewall", False
     s.expect("A A A")
 
 

@@ -104,6 +104,21 @@ static int watch_read_positions(struct lb_pair *p)
 	return 0;
 }
 
+/*
+ * Packets that the program hands to a peer on this host skip OUTPUT, where NOTRACK may exempt those
+ * of our socket. Conntrack would then call them invalid, or new. The other peer's entry shows that
+ * conntrack is at work. With two peers on this host, the daemon makes both entries.
+ */
+static bool watch_needs_firewall(const struct lb_graft_routes *routes)
+{
+	for (unsigned int i = 0; i < 2; i++)
+		if (!routes->ifindex[i] && routes->ifindex[i ^ 1] &&
+		    lb_conntrack_find(&routes->tuple[i]) == LB_CONNTRACK_NONE &&
+		    lb_conntrack_find(&routes->tuple[i ^ 1]) != LB_CONNTRACK_NONE)
+			return true;
+	return lb_conntrack_help(routes->tuple, 2) == LB_CONNTRACK_HELPED;
+}
+
 static enum lb_why watch_start(struct lb_pair *p)
 {
 	struct lb_grafts *grafts = p->env->grafts;
@@ -117,7 +132,7 @@ static enum lb_why watch_start(struct lb_pair *p)
 	why = lb_graft_is_too_far(p, routes.info) ? LB_WHY_DISTANCE : lb_graft_expected_failure(p);
 	if (why != LB_WHY_NONE)
 		return why;
-	if (lb_conntrack_help(routes.tuple, 2) == LB_CONNTRACK_HELPED)
+	if (watch_needs_firewall(&routes))
 		return LB_WHY_FIREWALL;
 	err = lb_grafts_get(grafts, &p->graft.entry);
 	if (err)
