@@ -197,7 +197,7 @@ static __always_inline void nat_note_miss(__u32 backend, __u64 now)
 	if (!t || !l || lb_nat_pauses(t, l, now))
 		return;
 	misses = l->misses;
-	l->missed_ms = (__u32)(now / 1000000);
+	l->question_ms = (__u32)(now / 1000000);
 	l->misses = misses < LB_NAT_MISSES_MAX ? misses + 1 : LB_NAT_MISSES_MAX;
 }
 

@@ -101,10 +101,8 @@ struct lb_nat_lease {
 		__u8 doubted; /* with <transparent>: the opposite of lb_nat_config.proven */
 		__u8 misses;  /* with <local>: how many came in a row */
 	};
-	union {
-		__u32 question_ms; /* with <transparent>: like lb_nat_config.asked_ms */
-		__u32 missed_ms;   /* with <local>: when the last miss came */
-	};
+	/* With <transparent>: like lb_nat_config.asked_ms. With <local>: the last miss. */
+	__u32 question_ms;
 	__u64 renewal_ns; /* when a SYN last stayed with the listener to renew the lease */
 	__u64 asked_ns;   /* when it last asked for claims */
 	__u64 rested_ns;  /* when the next long search for a port may begin */
@@ -152,7 +150,7 @@ static inline bool lb_nat_pauses(const struct lb_nat_terms *t, const struct lb_n
 
 	if (!misses || !l->local)
 		return false;
-	age_ms = (__u32)(now_ns / 1000000) - l->missed_ms;
+	age_ms = (__u32)(now_ns / 1000000) - l->question_ms;
 	/* The miss may have come in the millisecond of a change of the host. */
 	return age_ms < 1u << 4 * misses && now_ns - (age_ms + 1) * 1000000ull > t->void_ns;
 }

@@ -386,11 +386,11 @@ static void a_pause_after_misses_ends_by_itself_or_with_a_change_of_the_host(voi
 	move_here(0, 8080);
 	l = lb_nat_lease(nat, 0);
 	l->misses = LB_NAT_MISSES_MAX;
-	l->missed_ms = (uint32_t)(lb_clock_ns() / 1000000);
+	l->question_ms = (uint32_t)(lb_clock_ns() / 1000000);
 	assert_stays(false, 40000, LB_NAT_COUNT_UP_CONNTRACK, 0);
-	l->missed_ms -= 1u << 4 * LB_NAT_MISSES_MAX;
+	l->question_ms -= 1u << 4 * LB_NAT_MISSES_MAX;
 	assert_int_equal(forward_syn(false, 40001).to.port, 8080);
-	l->missed_ms = (uint32_t)(lb_clock_ns() / 1000000);
+	l->question_ms = (uint32_t)(lb_clock_ns() / 1000000);
 	lb_nat_void_leases(nat);
 	assert_int_equal(forward_syn(false, 40002).to.port, 8080);
 }
