@@ -17,6 +17,8 @@
 #ifndef LB_BPF_GRAFT_COOKIE_H
 #define LB_BPF_GRAFT_COOKIE_H
 
+#include <lb/proxy_header.h>
+
 #include "graft/tcp.h"
 
 /* The handshake may have had any of the four segment sizes, so seven distances are avoided. */
@@ -103,6 +105,21 @@ static __always_inline __u32 cookie_excess(__u32 offset, __u32 payload, __u32 gs
 }
 
 /*
+ * Data that the backend has sent before it got the header may arrive after the header's ACK. It
+ * would acknowledge less than the client's SYN, and Linux drops such a segment (tcp_ack). So it
+ * acknowledges the SYN, as the backend has done meanwhile.
+ */
+static __always_inline void cookie_hide_header(struct packet *p, const struct lb_graft *g)
+{
+	__u32 first = g->leg[0].seq_end - (__u32)g->leg[0].bytes;
+
+	if (p->f.th.ack && cookie_has_content(p) &&
+	    first - bpf_ntohl(p->f.th.ack_seq) <= LB_PROXY_TEXT_MAX &&
+	    (__s32)(g->leg[1].ack_max + g->leg[1].ack_shift - first) >= 0)
+		graft_change32(p, &p->f.th.ack_seq, bpf_htonl(first));
+}
+
+/*
  * The last change to a rewritten packet of a flow with a header. True: it has data or a FIN, and
  * now acknowledges a few bytes less. Not static: the verifier checks it once.
  */
@@ -110,7 +127,11 @@ __noinline int cookie_avoid(struct packet *p, struct lb_graft *g, __u32 gso_size
 {
 	__u32 seq, ack, excess = 0;
 
-	if (!p || !g || !cookie_concerns(p))
+	if (!p || !g)
+		return false;
+	if (p->leg)
+		cookie_hide_header(p, g);
+	if (!cookie_concerns(p))
 		return false;
 	seq = bpf_ntohl(p->f.th.seq);
 	ack = bpf_ntohl(p->f.th.ack_seq);

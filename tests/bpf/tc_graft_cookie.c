@@ -106,6 +106,18 @@ static void a_probe_stays_a_probe(void **state)
 	assert_int_equal(moved(&s, 0).seq, -3u);
 }
 
+static void late_data_of_a_backend_acknowledges_at_least_the_clients_syn(void **state)
+{
+	sandbox_required();
+	for (uint32_t missing = 0; missing <= HEADER; missing++) {
+		struct segment late = segment_of(missing & 1, 1, 100), want = forwarded(&late, 1);
+
+		guarded(late.ipv6, LB_GRAFT_FULL, 0)->leg[0].bytes = 0;
+		late.ack -= missing;
+		assert_becomes("late data", &late, &want);
+	}
+}
+
 static void numbers_far_from_the_streams_are_dropped(void **state)
 {
 	sandbox_required();
@@ -152,6 +164,7 @@ int main(void)
 		cmocka_unit_test(no_segment_of_a_joined_packet_fits),
 		cmocka_unit_test(bare_acks_never_go_back_or_beyond_the_window),
 		cmocka_unit_test(a_probe_stays_a_probe),
+		cmocka_unit_test(late_data_of_a_backend_acknowledges_at_least_the_clients_syn),
 		cmocka_unit_test(numbers_far_from_the_streams_are_dropped),
 		cmocka_unit_test(after_its_reset_a_backend_gets_only_probes_until_it_speaks),
 	};
