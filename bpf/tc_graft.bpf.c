@@ -65,7 +65,7 @@ static __always_inline int graft_forward(struct __sk_buff *skb, struct packet *p
 
 /*
  * Whether the SYN of a client whose flow has just ended gets a challenge ACK, as from a socket in
- * TIME_WAIT, because the daemon has yet to delete the flow's entry in conntrack. Linux then repeats
+ * TIME_WAIT, because the daemon has yet to end the flow's entry in conntrack. Linux then repeats
  * its SYN after two ticks, not after a second (tcp_rcv_synsent_state_process()).
  */
 static __always_inline bool graft_puts_off(const struct packet *p, struct lb_graft *g)
@@ -143,7 +143,7 @@ int tc_graft(struct __sk_buff *skb)
 		return TC_ACT_SHOT;
 	if (p.f.th.syn && !p.f.th.ack && lb_graft_has_ended(g) && !graft_puts_off(&p, g)) {
 		/* A firewall would take the SYN for a part of the old connection, and accept it.
-		 * Its repetition finds the entry gone. */
+		 * Its repetition finds the entry ended. */
 		if (__sync_fetch_and_and(&leg->flags, ~LB_GRAFT_TRACKED) & LB_GRAFT_TRACKED)
 			return TC_ACT_SHOT;
 		/* The next program frees an entry that belongs to its path. */

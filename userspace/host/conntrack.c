@@ -46,6 +46,8 @@
 #define EXPECTED_MAX 8u
 /* Seconds until a restored entry expires without a packet. An unanswered SYN gets as many. */
 #define RESTORED_S 120
+/* Seconds that the entry of an ended connection stays, like a socket in TIME_WAIT. */
+#define CLOSED_S 60
 /*
  * The status of our entries. Entries without these bits are the first that a full table drops
  * (early_drop()).
@@ -195,7 +197,22 @@ static void conntrack_build_entry(struct request *r, const struct lb_tuple *firs
 	mnl_attr_put_u32(r->n, CTA_STATUS, htonl(ASSURED));
 }
 
-/* The same for a claim. */
+/*
+ * Builds a request to end an entry, if there is one. It is found as in conntrack_build_forget().
+ * CLOSE_INIT makes conntrack replace it when a SYN comes, so firewall rules judge that SYN.
+ */
+static void conntrack_build_close(struct request *r, const struct lb_tuple *t)
+{
+	const struct lb_tuple ours = conntrack_reverse_of(t);
+
+	conntrack_begin(r, t->ipv6, IPCTNL_MSG_CT_NEW, 0);
+	conntrack_put_tuple(r, CTA_TUPLE_ORIG, &ours);
+	mnl_attr_put_u32(r->n, CTA_TIMEOUT, htonl(CLOSED_S));
+	mnl_attr_put_u32(r->n, CTA_STATUS, htonl(ASSURED));
+	conntrack_put_liberal(r, TCP_CONNTRACK_TIME_WAIT, IP_CT_TCP_FLAG_CLOSE_INIT);
+}
+
+/* Builds a request to make a claim. */
 static void conntrack_build_claim(struct request *r, const struct lb_tuple *answers, uint16_t flags)
 {
 	const struct lb_tuple first = conntrack_reverse_of(answers);
@@ -370,6 +387,8 @@ static enum use use_last;
 static uint64_t use_asked_ms;
 /* The numbers of that answer; both atomic. */
 static struct lb_conntrack_fill fill_last;
+/* How many more entries of ended connections may stay until the next answer; atomic. */
+static int64_t closed_room;
 /* When lb_conntrack_expect() last made an entry; atomic. */
 static uint64_t expected_ms;
 
@@ -401,6 +420,7 @@ static enum use conntrack_ask_use(void)
 	most = numbers[CTA_STATS_GLOBAL_MAX_ENTRIES];
 	__atomic_store_n(&fill_last.entries, entries, __ATOMIC_RELAXED);
 	__atomic_store_n(&fill_last.most, most ? most : UINT32_MAX, __ATOMIC_RELAXED);
+	__atomic_store_n(&closed_room, (int64_t)(most / 4) - entries, __ATOMIC_RELAXED);
 	if (most && entries > most - most / 8)
 		return CROWDED;
 	/* The few entries that are there for packets of our own do not show that a rule uses it. */
@@ -439,24 +459,32 @@ void lb_conntrack_open(void)
 	(void)conntrack_ask_use();
 }
 
-void lb_conntrack_forget_all(const struct lb_tuple *tuples, size_t count)
+void lb_conntrack_forget(const struct lb_tuple *tuple)
 {
-	REQUEST(r, LB_CONNTRACK_BATCH);
+	REQUEST(r, 1);
 
-	for (size_t i = 0; i < count && i < LB_CONNTRACK_BATCH; i++)
-		conntrack_build_forget(&r, &tuples[i]);
+	conntrack_build_forget(&r, tuple);
 	conntrack_report(&r);
 }
 
-void lb_conntrack_forget(const struct lb_tuple *tuple)
+void lb_conntrack_close_all(const struct lb_tuple *tuples, size_t count)
 {
-	lb_conntrack_forget_all(tuple, 1);
+	bool stay = conntrack_get_use() == USED &&
+		    __atomic_sub_fetch(&closed_room, (int64_t)count, __ATOMIC_RELAXED) >= 0;
+	REQUEST(r, LB_CONNTRACK_BATCH);
+
+	for (size_t i = 0; i < count && i < LB_CONNTRACK_BATCH; i++)
+		(stay ? conntrack_build_close : conntrack_build_forget)(&r, &tuples[i]);
+	conntrack_report(&r);
 }
 
 void lb_conntrack_restore(const struct lb_tuple *tuple)
 {
-	REQUEST(r, 1);
+	REQUEST(r, 2);
 
+	/* The kernel refuses to clear IPS_SEEN_REPLY, so an ended entry is replaced. */
+	if (lb_conntrack_find(tuple) == LB_CONNTRACK_CLOSED)
+		conntrack_build_forget(&r, tuple);
 	conntrack_build_new(&r, tuple, NLM_F_EXCL, RESTORED_S, TCP_CONNTRACK_ESTABLISHED);
 	conntrack_report(&r);
 }

@@ -28,12 +28,16 @@ void lb_conntrack_open(void);
 
 /* Deletes the entry of a connection: conntrack sees no packets of it any more. */
 void lb_conntrack_forget(const struct lb_tuple *tuple);
-/* The same for <count> connections, LB_CONNTRACK_BATCH at most, with one system call. */
-#define LB_CONNTRACK_BATCH 64u
-void lb_conntrack_forget_all(const struct lb_tuple *tuples, size_t count);
 /*
- * Makes an entry for a client's connection, unless there is one: we may have deleted it by mistake.
- * It counts as new until we answer, so firewall rules still judge the client.
+ * Ends the entries of <count> connections, LB_CONNTRACK_BATCH at most, with one system call. They
+ * stay in TIME_WAIT for a minute, so that a late FIN passes the firewall and gets our stack's
+ * answer. When the table is a quarter full, they are deleted instead.
+ */
+#define LB_CONNTRACK_BATCH 64u
+void lb_conntrack_close_all(const struct lb_tuple *tuples, size_t count);
+/*
+ * Makes an entry for a client's connection, unless it has an open one: we may have ended it by
+ * mistake. It counts as new until we answer, so firewall rules still judge the client.
  */
 void lb_conntrack_restore(const struct lb_tuple *tuple);
 /*
@@ -111,8 +115,8 @@ void lb_conntrack_retire(const struct lb_tuple *tuples, size_t count);
 /*
  * Keeps the entry of a grafted connection for <seconds>, or makes one. While the entry exists, NAT
  * gives its port to no other connection. <first> is the tuple of the connection's first packet.
- * The caller repeats the call every LB_CONNTRACK_RENEW_S seconds, and calls lb_conntrack_forget()
- * at the end.
+ * The caller repeats the call every LB_CONNTRACK_RENEW_S seconds, and calls
+ * lb_conntrack_close_all() at the end.
  *
  * A table that is nearly full would soon refuse new connections. In that case the entry is deleted
  * instead.

@@ -92,7 +92,8 @@ static void free_ports_are_claimed_and_claimed_again(void **state)
 		lb_conntrack_forget(&tuples[0]);
 		assert_int_equal(lb_conntrack_claim(tuples, LB_CONNTRACK_BATCH), 0);
 		assert_claimed_but(0, LB_CONNTRACK_NONE);
-		lb_conntrack_forget_all(tuples, LB_CONNTRACK_BATCH);
+		for (size_t i = 0; i < LB_CONNTRACK_BATCH; i++)
+			lb_conntrack_forget(&tuples[i]);
 		assert_claimed_but(UINT64_MAX, LB_CONNTRACK_NONE);
 	}
 }
@@ -151,7 +152,7 @@ static void the_entry_of_an_ended_connection_becomes_a_claim(void **state)
 	assert_claimed_but(~1ull, LB_CONNTRACK_NONE);
 }
 
-static void a_restored_entry_lets_a_connection_go_on_but_passes_no_ban(void **state)
+static void check_restored(bool deleted)
 {
 	struct lb_tuple first = {
 		.saddr = {inet_addr(OURS)}, .daddr = {inet_addr(BACKEND)}, .dport = htons(PORT)};
@@ -166,14 +167,25 @@ static void a_restored_entry_lets_a_connection_go_on_but_passes_no_ban(void **st
 		    "iptables -A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT;"
 		    "iptables -A INPUT -m conntrack --ctstate INVALID -j DROP;"
 		    "iptables -A INPUT -s " OURS " -j DROP");
-	lb_conntrack_forget(&first);
-	assert_int_equal(lb_conntrack_find(&first), LB_CONNTRACK_NONE);
+	lb_conntrack_open();
+	if (deleted)
+		lb_conntrack_forget(&first);
+	else
+		lb_conntrack_close_all(&first, 1);
+	assert_int_equal(lb_conntrack_find(&first),
+			 deleted ? LB_CONNTRACK_NONE : LB_CONNTRACK_CLOSED);
 	lb_conntrack_restore(&first);
 	assert_int_equal(write(client, "x", 1), 1);
 	assert_int_equal(poll(&server, 1, 50), 0);
 	sandbox_run("iptables -D INPUT 3");
 	assert_int_equal(poll(&server, 1, 10000), 1);
 	sandbox_run("iptables -F");
+}
+
+static void a_restored_entry_lets_a_connection_go_on_but_passes_no_ban(void **state)
+{
+	check_restored(true);
+	check_restored(false);
 }
 
 /* Conntrack sees only the answers of a backend behind a bridge. Here NOTRACK hides our packets. */

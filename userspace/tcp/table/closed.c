@@ -2,9 +2,9 @@
 /*
  * See closed.h. This file must never leave another connection without its entry.
  *
- * Conntrack deletes by addresses alone, and the client's next SYN may come while it does. A
+ * Conntrack finds an entry by addresses alone, and the client's next SYN may come meanwhile. A
  * firewall would drop that connection's packets as invalid. The program notes such a SYN before
- * conntrack sees it, so a second look finds every entry that may have been deleted wrongly. The
+ * conntrack sees it, so a second look finds every entry that may have been ended wrongly. The
  * repair waits for the next flush: it would make conntrack drop a SYN that is just getting its own
  * entry (__nf_conntrack_confirm()).
  */
@@ -39,8 +39,8 @@ static void closed_untrack(const struct lb_closed_clients *c, const struct lb_cl
 }
 
 /*
- * Repairs the entry of <tuple>. True: that connection is over already, and its deletion may have
- * come first, so *ret has to be deleted once more.
+ * Repairs the entry of <tuple>. True: that connection is over already, and its end may have
+ * come first, so *ret has to be ended once more.
  */
 static bool closed_repair(const struct lb_closed_clients *c, const struct lb_tuple *tuple,
 			  struct lb_closed_client *ret)
@@ -56,7 +56,7 @@ static bool closed_repair(const struct lb_closed_clients *c, const struct lb_tup
 	return lb_graft_is_over(g);
 }
 
-static void closed_delete(struct lb_closed_clients *c, struct lb_closed_client *all, size_t closed)
+static void closed_end(struct lb_closed_clients *c, struct lb_closed_client *all, size_t closed)
 {
 	struct lb_tuple tuples[LB_CONNTRACK_BATCH];
 	size_t count = 0;
@@ -70,7 +70,7 @@ static void closed_delete(struct lb_closed_clients *c, struct lb_closed_client *
 		all[count++] = all[i];
 	}
 	if (count)
-		lb_conntrack_forget_all(tuples, count);
+		lb_conntrack_close_all(tuples, count);
 	__atomic_thread_fence(__ATOMIC_SEQ_CST);
 	for (size_t i = 0; i < count; i++) {
 		if (closed_is_reused(c, &all[i]))
@@ -87,8 +87,8 @@ void lb_closed_clients_flush(struct lb_closed_clients *c)
 	for (size_t i = 0; i < c->doubtful_count; i++)
 		again_count += closed_repair(c, &c->doubtful[i], &again[again_count]);
 	c->doubtful_count = 0;
-	closed_delete(c, again, MIN(again_count, LB_CONNTRACK_BATCH));
-	closed_delete(c, c->all, c->count);
+	closed_end(c, again, MIN(again_count, LB_CONNTRACK_BATCH));
+	closed_end(c, c->all, c->count);
 	c->count = 0;
 	if (c->doubtful_count)
 		lb_timer_start(c->loop, &c->repair, REPAIR_MS);

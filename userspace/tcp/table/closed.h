@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Deletes conntrack's entries of clients whose connections are over, many with one system call.
+ * Ends conntrack's entries of clients whose connections are over, many with one system call.
  * `ct count` and connlimit count a connection until then. One thread.
  */
 #ifndef LB_TCP_TABLE_CLOSED_H
@@ -21,7 +21,7 @@ struct lb_closed_clients {
 	struct lb_loop *loop;
 	struct lb_closed_client all[LB_CONNTRACK_BATCH];
 	size_t count;
-	/* New connections whose entries the last flush may have deleted by mistake. */
+	/* New connections whose entries the last flush may have ended by mistake. */
 	struct lb_tuple doubtful[2 * LB_CONNTRACK_BATCH];
 	size_t doubtful_count;
 	struct lb_timer repair;

@@ -15,7 +15,7 @@
 
 #include "host/conntrack.h"
 
-/* A value of lb_grafts.conntrack_s: the flow is over, and the client's entry is deleted. */
+/* A value of lb_grafts.conntrack_s: the flow is over, and the client's entry is ended. */
 #define OVER UINT32_MAX
 /*
  * Lifetimes of held entries, in seconds. Our port has to stay protected until the next daemon
@@ -103,8 +103,8 @@ static bool conntrack_ends_at_once(const struct lb_graft *g)
 	return to_client && !lb_conntrack_sees_bridge(to_client);
 }
 
-/* Deletes the client's entry, unless a new connection from the same port has it by now. */
-static void conntrack_forget_client(const struct lb_graft *g)
+/* Ends the client's entry, unless a new connection from the same port has it by now. */
+static void conntrack_close_client(const struct lb_graft *g)
 {
 	struct lb_tuple tuple;
 
@@ -112,7 +112,7 @@ static void conntrack_forget_client(const struct lb_graft *g)
 	    __atomic_load_n(&g->leg[LB_LEG_CLIENT].flags, __ATOMIC_ACQUIRE) & LB_GRAFT_GONE)
 		return;
 	lb_graft_tuple(g, LB_LEG_CLIENT, &tuple);
-	lb_conntrack_forget(&tuple);
+	lb_conntrack_close_all(&tuple, 1);
 }
 
 void lb_graft_conntrack_begin(const struct lb_graft *g)
@@ -241,7 +241,7 @@ static bool conntrack_end_one(struct lb_grafts *grafts, uint32_t entry, struct l
 
 	/* A flow that the daemon ends has new entries for its last packets, which expire soon. */
 	if (grafts->conntrack_s[entry] != OVER && !g->end_reason)
-		conntrack_forget_client(g);
+		conntrack_close_client(g);
 	grafts->conntrack_s[entry] = 0;
 	if (!conntrack_is_held(g, LB_LEG_BACKEND))
 		return false;
@@ -250,7 +250,7 @@ static bool conntrack_end_one(struct lb_grafts *grafts, uint32_t entry, struct l
 	if (g->leg[LB_LEG_CLIENT].flags & LB_GRAFT_BEGAN_AS_NAT && lb_conntrack_is_used())
 		return true;
 	if (!g->end_reason)
-		lb_conntrack_forget(tuple);
+		lb_conntrack_close_all(tuple, 1);
 	return false;
 }
 

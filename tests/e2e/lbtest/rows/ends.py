@@ -6,6 +6,7 @@ When the daemon ends a flow, both peers learn of it, on `relay`, `graft` and `au
 import functools
 import signal
 import socket
+import struct
 import time
 
 from ..net import BACKEND, CLIENT, LB
@@ -141,6 +142,28 @@ def a_killed_client_comes_back_with_its_port(s):
     client = s.hold(source_port=800)
     s.ends(client, "reset", kill(s, client))
     s.expect("A", source_port=800)
+
+
+@row
+def clients_that_miss_the_last_packet_are_answered_after_the_flow_is_freed(s):
+    """One client misses the backend's reset, and the other the ACK of its FIN."""
+    firewall(s, loose=0)
+    s.start()
+    reset, closing = s.hold(source_port=801), s.hold(source_port=802)
+    s.visits[closing.token].conn.shutdown(socket.SHUT_WR)
+    assert closing.wait_end() == "closed"
+    chain(s, CLIENT, "input", "meta l4proto tcp drop")
+    closing.conn.close()
+    conn = s.visits[reset.token].conn
+    conn.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    conn.shutdown(socket.SHUT_RD)  # the backend then closes
+    reset.reason = "reset_by_backend"
+    time.sleep(2.8)  # the client repeats its FIN after 3 seconds
+    assert s.run("ss -Htn state last-ack", CLIENT)
+    s.run("nft flush ruleset", CLIENT)
+    assert reset.echo() == "reset"
+    reset.conn.close()
+    wait_until(lambda: not s.run("ss -Htn state last-ack", CLIENT), 15, "the FIN is answered")
 
 
 @row

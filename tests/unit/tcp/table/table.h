@@ -375,7 +375,7 @@ void lb_conntrack_forget(const struct lb_tuple *tuple)
 	fx.last_forgotten = *tuple;
 }
 
-void lb_conntrack_forget_all(const struct lb_tuple *tuples, size_t count)
+void lb_conntrack_close_all(const struct lb_tuple *tuples, size_t count)
 {
 	for (size_t i = 0; i < count; i++)
 		lb_conntrack_forget(&tuples[i]);
