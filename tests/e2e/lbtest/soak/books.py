@@ -5,13 +5,15 @@ bytes and the way it ended. This file names every exception. All others are faul
 """
 from __future__ import annotations
 
+import errno
+import math
 from collections import Counter, defaultdict
 from datetime import datetime
 
 from ..grafting import endpoint
 from ..process import PATIENCE
 from .changes import NAT_PORTS, Change
-from .traffic import BANNED, Connection
+from .traffic import BANNED, CLOSING_S, Connection
 
 Line = dict[str, str]
 
@@ -36,6 +38,10 @@ class Books:
     def __init__(self, connections: list[Connection], changes: list[Change],
                  lines: list[Line]) -> None:
         self.connections, self.changes = connections, changes
+        self.changes_of: defaultdict[str, list[Change]] = defaultdict(list)
+        for change in changes:
+            self.changes_of[change.what].append(change)
+        self.connected_before: dict[tuple[str, int], Connection] = {}  # by its source
         self.faults: list[str] = []
         self.excused: Counter[str] = Counter()
         self.lines: dict[int, Line] = {}  # by the number of the connection
@@ -43,6 +49,8 @@ class Books:
         for c in connections:
             self._check_outcome(c)
             self._check_line(c)
+            if c.connected:
+                self.connected_before[c.source] = c
 
     def _match(self, lines: list[Line]) -> None:
         """Clients use their ports again, so the bytes decide, and then the time."""
@@ -65,12 +73,22 @@ class Books:
         self.faults += [f"a line without a connection: {line}" for line in lines]
 
     def _during(self, begin: float, end: float, *what: str) -> list[Change]:
-        return [ch for ch in self.changes if ch.what in what and ch.begin < end and begin < ch.end]
+        return [ch for name in what for ch in self.changes_of[name]
+                if ch.begin < end and begin < ch.end]
+
+    def _is_locked_out(self, c: Connection) -> bool:
+        """
+        The client's FIN got no answer, because the firewall came in between. Conntrack makes no
+        entry for a FIN or a reset, so the firewall drops them on every path, with sockets too.
+        """
+        return (c.client.closed >= c.client.done + CLOSING_S and
+                bool(self._during(c.begin, c.client.closed, "firewall comes")))
 
     def _fault(self, what: str, c: Connection) -> None:
         near = [f"{ch.what} at {ch.begin - c.begin:+.2f}..{ch.end - c.begin:+.2f} s"
                 for ch in self.changes if ch.begin < c.closed + 3 and c.begin - 1 < ch.end]
-        self.faults.append(f"{what}: {c}\n    log: {self.lines.get(c.number)}\n    near: {near}")
+        self.faults.append(f"{what}: {c}\n    log: {self.lines.get(c.number)}\n    near: {near}"
+                           f"\n    before: {self.connected_before.get(c.source)}")
 
     def _why_it_may_fail(self, c: Connection) -> str:
         """The empty string: it must not."""
@@ -80,6 +98,10 @@ class Books:
             return "it was the killed daemon's" if c.connected else "no daemon ran"
         if c.backend_port:
             return ""
+        before = self.connected_before.get(c.source)
+        if c.client.error.startswith(f"OSError({errno.EADDRNOTAVAIL},") and before and \
+                self._is_locked_out(before):
+            return "a new firewall kept its port's last connection open"
         if self._during(c.begin, c.closed, "backend dies"):
             return "a backend died before it had read a byte"
         if c.rule == "visitor" and self._during(c.begin, c.closed, "rule comes", "rule goes"):
@@ -102,6 +124,9 @@ class Books:
         """The empty string: it must not."""
         if c.failed and not c.backend_port:
             return "it reached no backend"
+        if c.failed and c.own_port not in NAT_PORTS and self._is_locked_out(c) and \
+                self._during(c.begin, math.inf, "kill"):
+            return "a new firewall hid its end from a daemon that was killed later"
         unwritten = UNWRITTEN_S + (RESET_S if c.failed or c.ending in REASONS else 0)
         for kill in self._during(c.begin, c.closed + unwritten, "kill"):
             if c.own_port not in NAT_PORTS and kill.begin < c.closed:
