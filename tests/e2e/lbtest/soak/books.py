@@ -13,7 +13,7 @@ from datetime import datetime
 from ..grafting import endpoint
 from ..process import PATIENCE
 from .changes import NAT_PORTS, Change
-from .traffic import BANNED, CLOSING_S, Connection
+from .traffic import ALONE_S, BANNED, Connection, End
 
 Line = dict[str, str]
 
@@ -76,13 +76,13 @@ class Books:
         return [ch for name in what for ch in self.changes_of[name]
                 if ch.begin < end and begin < ch.end]
 
-    def _is_locked_out(self, c: Connection) -> bool:
+    def _is_locked_out(self, c: Connection, end: End) -> bool:
         """
-        The client's FIN got no answer, because the firewall came in between. Conntrack makes no
+        The FIN of <end> got no answer, because the firewall came in between. Conntrack makes no
         entry for a FIN or a reset, so the firewall drops them on every path, with sockets too.
         """
-        return (c.client.closed >= c.client.done + CLOSING_S and
-                bool(self._during(c.begin, c.client.closed, "firewall comes")))
+        return (end.closed > end.done + ALONE_S and
+                bool(self._during(c.begin, end.closed, "firewall comes")))
 
     def _fault(self, what: str, c: Connection) -> None:
         near = [f"{ch.what} at {ch.begin - c.begin:+.2f}..{ch.end - c.begin:+.2f} s"
@@ -100,7 +100,7 @@ class Books:
             return ""
         before = self.connected_before.get(c.source)
         if c.client.error.startswith(f"OSError({errno.EADDRNOTAVAIL},") and before and \
-                self._is_locked_out(before):
+                self._is_locked_out(before, before.client):
             return "a new firewall kept its port's last connection open"
         if self._during(c.begin, c.closed, "backend dies"):
             return "a backend died before it had read a byte"
@@ -124,10 +124,13 @@ class Books:
         """The empty string: it must not."""
         if c.failed and not c.backend_port:
             return "it reached no backend"
-        if c.failed and c.own_port not in NAT_PORTS and self._is_locked_out(c) and \
-                self._during(c.begin, math.inf, "kill"):
+        if c.own_port not in NAT_PORTS and self._during(c.begin, math.inf, "kill") and \
+                (self._is_locked_out(c, c.client) or self._is_locked_out(c, c.backend)):
             return "a new firewall hid its end from a daemon that was killed later"
         unwritten = UNWRITTEN_S + (RESET_S if c.failed or c.ending in REASONS else 0)
+        # The daemon writes no lines for the kernel's flows while another one has its tables.
+        unwritten += sum(ch.end - max(ch.begin, c.closed) for ch in self._during(
+            c.closed, c.closed + unwritten, "upgrade", "failed upgrade"))
         for kill in self._during(c.begin, c.closed + unwritten, "kill"):
             if c.own_port not in NAT_PORTS and kill.begin < c.closed:
                 return "it was the killed daemon's"
