@@ -29,6 +29,7 @@
 #include "graft/tcp.h"
 #include "graft/transparent.h"
 #include "nat/tcp_complete.h"
+#include "nat/tcp_rescue.h"
 #include "udp/programs.h"
 
 static __always_inline int graft_forward(struct __sk_buff *skb, struct packet *p,
@@ -156,6 +157,8 @@ int tc_graft(struct __sk_buff *skb)
 		return TC_ACT_UNSPEC;
 	}
 	if (p.payload && g->owner == LB_GRAFT_BY_PROGRAM && graft_is_stray(&p, leg, other))
+		return TC_ACT_SHOT;
+	if (p.f.th.rst && p.leg && nat_withholds_reset(&p))
 		return TC_ACT_SHOT;
 	if (g->leg[1].flags & LB_GRAFT_HEADER_PENDING) {
 		r = nat_header_judge(&p);

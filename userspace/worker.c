@@ -62,6 +62,14 @@ static int worker_open_kernel(struct lb_worker *w)
 	return 0;
 }
 
+static bool worker_admit(struct lb_account *a, uint32_t rule_hash, int fd,
+			 const struct lb_addr *client)
+{
+	struct lb_worker *w = lb_container_of(a, struct lb_worker, env.account);
+
+	return lb_listeners_admit(&w->listeners, rule_hash, fd, client);
+}
+
 /* Opens the flow table for the worker's shard of the flows without a session, if it has one. */
 static int worker_open_flow_table(struct lb_worker *w)
 {
@@ -80,7 +88,7 @@ static int worker_open_flow_table(struct lb_worker *w)
 	w->env.carrier.graft_why = w->opts.graft_why;
 	if (!w->opts.grafts || opts.shard.index >= opts.shard.count)
 		return 0;
-	w->nat = lb_nat_flows_shard(w->opts.nat_flows, opts.shard, opts.account);
+	w->nat = lb_nat_flows_shard(w->opts.nat_flows, opts.shard, opts.account, worker_admit);
 	opts.source = lb_nat_shard_source(w->nat);
 	err = lb_flow_table_new(&w->env.flow_table, &opts);
 	if (!err && w->nat)

@@ -235,7 +235,7 @@ __noinline int nat_note_end(__u32 entry)
 	if (!s || !g || !s->live)
 		return 0;
 	certain = lb_graft_has_closed(g);
-	live = nat_pay(entry, LB_NAT_SLOT | (certain ? LB_NAT_RECORD : 0));
+	live = nat_pay(entry, LB_NAT_SLOT | LB_NAT_HELD | (certain ? LB_NAT_RECORD : 0));
 	if (live & LB_NAT_SLOT)
 		nat_publish_closed(entry);
 	if (live & LB_NAT_SLOT && !certain)

@@ -42,6 +42,12 @@
  * failed tries from lb_nat_handed and goes on from there. With `redispatch: false`, the program has
  * one try, and the daemon makes all retries.
  *
+ * RESCUE. A backend's handshake lasts for the client's round trip. A backend that closes its
+ * listener in that time answers the client's ACK with a reset. So the program withholds that reset,
+ * sets LB_NAT_HELD and tells the daemon. The daemon clears LB_NAT_SLOT by a compare-and-swap, puts
+ * a socket into the client's connection, and serves it like an accepted one. The client repeats its
+ * bytes, because none has been acknowledged.
+ *
  * TIMEOUTS. Only a packet makes the program run, so it notices a silent backend when the client
  * repeats its SYN. The first repetition goes to the same backend. A later one goes to the listener,
  * and the daemon's socket tries that backend for the rest of the time. For a rule whose timeout
@@ -148,7 +154,8 @@ enum {
 	LB_NAT_SLOT = 1 << 0,   /* it is counted in lb_nat_backend.flows */
 	LB_NAT_HALF = 1 << 1,   /* it is counted in lb_nat_backend.half */
 	LB_NAT_RECORD = 1 << 2, /* its end has to be recorded */
-	LB_NAT_BUSY = 1 << 3    /* no debt: a program works on the handshake */
+	LB_NAT_BUSY = 1 << 3,   /* no debt: a program works on the handshake */
+	LB_NAT_HELD = 1 << 4    /* no debt: the backend's reset is withheld, see RESCUE */
 };
 
 /* In lb_nat_side.refused: the client has as many connections as it may have. */
@@ -174,7 +181,7 @@ struct lb_nat_side {
 	__u32 live; /* atomic */
 	__u16 rule;
 	__u16 backend;
-	__u64 sent_ns; /* CLOCK_MONOTONIC: when the SYN or the header went to this backend */
+	__u64 sent_ns; /* CLOCK_MONOTONIC: of the SYN or header to this backend, or of RESCUE */
 	__u32 isn;     /* the client's first sequence number */
 	__u32 tsval;   /* TSval of the SYN that went to the backend */
 	__u16 mss;     /* largest segment that fits on both routes */
@@ -241,6 +248,7 @@ enum lb_nat_notice_kind {
 	/* Backend <index> needs claims (lb/nat_lease.h): few are left, or none was of use. */
 	LB_NAT_NOTICE_FEW_PORTS,
 	LB_NAT_NOTICE_NO_PORT,
+	LB_NAT_NOTICE_HELD, /* the client of entry <index> waits for its RESCUE */
 };
 
 /* A request to the daemon. Versions that do not know it skip it, as it is shorter than a record. */
@@ -290,6 +298,15 @@ enum lb_nat_counter {
 /* The size of a pinned table never changes, so later counters are in a second one. */
 #define LB_NAT_COUNT_FIRST  22u
 #define LB_NAT_COUNT_SECOND 64u
+
+/* Whether the backend has sent only its SYN-ACK. <came> leaves out the ACK of a PROXY header. */
+static inline bool lb_nat_is_unanswered(const struct lb_graft *g)
+{
+	__u32 flags = LB_GRAFT_READ(g->leg[1].flags);
+
+	return LB_GRAFT_READ(g->leg[1].came.packets) == 1 &&
+	       (flags & (LB_GRAFT_GUARDED | LB_GRAFT_HEADER_PENDING)) != LB_GRAFT_GUARDED;
+}
 
 _Static_assert(sizeof(struct lb_nat_listener) == 20, "no holes: it is hashed");
 _Static_assert(sizeof(struct lb_nat_prefix) == 20, "no holes");

@@ -96,7 +96,7 @@ static int daemon_start(void **state)
 	assert_int_equal(
 		lb_nat_backends_add(daemon_.backends, LISTEN_RULE, &daemon_.backend, &index), 0);
 	assert_int_equal(index, 0);
-	daemon_.shard = lb_nat_flows_shard(daemon_.flows, opts.shard, &daemon_.account);
+	daemon_.shard = lb_nat_flows_shard(daemon_.flows, opts.shard, &daemon_.account, NULL);
 	opts.source = lb_nat_shard_source(daemon_.shard);
 	assert_int_equal(lb_flow_table_new(&daemon_.table, &opts), 0);
 	lb_nat_shard_start(daemon_.shard, daemon_.table);

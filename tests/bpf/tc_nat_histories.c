@@ -108,6 +108,7 @@ static struct history {
 	bool sources_change;           /* reloads switch `source: client` on and off */
 	bool headers_change;           /* reloads change `proxy_protocol` */
 	bool shares;                   /* a cluster shares the limits, at least at first */
+	bool rescues;                  /* the daemon answers LB_NAT_NOTICE_HELD */
 	uint32_t next_isn;
 	uint64_t passed_ns;
 	struct peer clients[CLIENT_PORTS], servers[BACKENDS][SOURCES];
@@ -123,14 +124,15 @@ static struct history {
 		uint32_t records;
 		uint64_t bytes[2];
 	} logged[CLIENT_PORTS];
-	uint32_t accepted; /* connections that the client has in the daemon */
-	uint32_t most;     /* its highest limit so far; 0: it was without one */
-	uint32_t broken;   /* bits of enum law */
+	uint32_t taken[CLIENT_PORTS]; /* flows that the daemon has taken over */
+	uint32_t accepted;            /* connections that the client has in the daemon */
+	uint32_t most;                /* its highest limit so far; 0: it was without one */
+	uint32_t broken;              /* bits of enum law */
 } h;
 
 static bool trace;
 static struct {
-	uint64_t broken[LAW_MAX_], completed, closed, headers, repeated;
+	uint64_t broken[LAW_MAX_], completed, closed, headers, repeated, rescued;
 } total;
 
 static uint32_t below(uint32_t n)
@@ -709,6 +711,51 @@ static void check_share(void)
 
 /* --- steps ------------------------------------------------------------------------------------ */
 
+/*
+ * Does what the daemon does with a flow that is still established: it takes the flow over, ends it
+ * when it is idle, and logs it.
+ */
+static void daemon_takes(uint32_t pair)
+{
+	struct lb_graft *g = lb_graft_table_entry(table, pair);
+	struct lb_nat_side *side = lb_nat_side(nat, pair);
+
+	if (g->stage != LB_GRAFT_FULL ||
+	    (side->live & ~(uint32_t)LB_NAT_HELD) != (LB_NAT_SLOT | LB_NAT_RECORD))
+		return;
+	side->live = 0;
+	h.accepted += ask_about_client(
+			      (struct lb_nat_conns_ask){LB_NAT_CONNS_INHERIT, .entry = pair}) > 0;
+	ask_about_client((struct lb_nat_conns_ask){LB_NAT_CONNS_PAY, .entry = pair});
+	lb_nat_backend(nat, side->backend)->flows--;
+	g->leg[0].flags |= LB_GRAFT_RST;
+	h.taken[ntohs(g->leg[1].dport) - FIRST_PORT]++;
+}
+
+/* The daemon gives the client of a withheld reset to a session, so it leaves this history. */
+static void daemon_rescues(uint32_t pair)
+{
+	struct lb_graft *g = lb_graft_table_entry(table, pair);
+	struct peer *p;
+
+	if (!(lb_nat_side(nat, pair)->live & LB_NAT_HELD) || !lb_nat_is_unanswered(g))
+		return;
+	g->leg[1].flags |= LB_GRAFT_UNHOOKED;
+	for (unsigned int i = 0; i < 2; i++) {
+		const struct lb_graft_leg *out = &g->leg[i ^ 1];
+		struct lb_tuple tuple = {.ipv6 = h.ipv6, .sport = out->dport, .dport = out->sport};
+
+		memcpy(tuple.saddr, out->daddr, sizeof(tuple.saddr));
+		memcpy(tuple.daddr, out->saddr, sizeof(tuple.daddr));
+		lb_graft_table_remove(table, &tuple, pair * 2 + i);
+	}
+	daemon_takes(pair);
+	p = &h.clients[ntohs(g->leg[1].dport) - FIRST_PORT];
+	if (p->iss == lb_nat_side(nat, pair)->isn)
+		p->state = PEER_CLOSED;
+	total.rescued++;
+}
+
 static void pass_time(uint64_t ns)
 {
 	grow_older(ns);
@@ -734,6 +781,8 @@ static void step(void)
 	/* Most packets are quicker than the peers and the clock. */
 	for (uint32_t n = below(3); n && h.flying_count; n--)
 		deliver();
+	for (uint32_t pair = 0; h.rescues && pair < GIVEN; pair++)
+		daemon_rescues(pair);
 	if (h.limited)
 		check_client();
 	if (h.shares)
@@ -741,26 +790,6 @@ static void step(void)
 }
 
 /* --- the books -------------------------------------------------------------------------------- */
-
-/*
- * Does what the daemon does with a flow that is still established: it takes the flow over, ends it
- * when it is idle, and logs it. Returns the client's port as an index, or -1 for any other pair.
- */
-static int daemon_takes(uint32_t pair)
-{
-	struct lb_graft *g = lb_graft_table_entry(table, pair);
-	struct lb_nat_side *side = lb_nat_side(nat, pair);
-
-	if (g->stage != LB_GRAFT_FULL || side->live != (LB_NAT_SLOT | LB_NAT_RECORD))
-		return -1;
-	side->live = 0;
-	h.accepted += ask_about_client(
-			      (struct lb_nat_conns_ask){LB_NAT_CONNS_INHERIT, .entry = pair}) > 0;
-	ask_about_client((struct lb_nat_conns_ask){LB_NAT_CONNS_PAY, .entry = pair});
-	lb_nat_backend(nat, side->backend)->flows--;
-	g->leg[0].flags |= LB_GRAFT_RST;
-	return ntohs(g->leg[1].dport) - (int)FIRST_PORT;
-}
 
 /* Does what the daemon does with a flow whose header is missing: it prompts the client. */
 static void check_repetition(uint32_t pair)
@@ -787,7 +816,7 @@ static void check_repetition(uint32_t pair)
 	total.repeated++;
 }
 
-static void check_records(uint32_t port, uint32_t taken)
+static void check_records(uint32_t port)
 {
 	uint32_t completed = 0, closed = 0;
 	uint64_t bytes[2] = {}, sent = 0;
@@ -803,7 +832,7 @@ static void check_records(uint32_t port, uint32_t taken)
 		bytes[0] += c->bytes[0];
 		bytes[1] += c->bytes[1];
 	}
-	require(LAW_RECORDS, h.logged[port].records + taken == completed);
+	require(LAW_RECORDS, h.logged[port].records + h.taken[port] == completed);
 	require(LAW_BYTES, h.logged[port].records >= closed &&
 				   h.logged[port].bytes[0] >= bytes[0] &&
 				   h.logged[port].bytes[1] >= bytes[1]);
@@ -843,22 +872,16 @@ static void check_entries(void)
 /* All peers fall silent for good. */
 static void check_books(void)
 {
-	uint32_t taken[CLIENT_PORTS] = {};
-
 	pass_time(3 * SECOND);
 	for (uint32_t pair = 0; pair < GIVEN; pair++)
 		check_repetition(pair);
 	pass_time(300 * SECOND);
-	for (uint32_t pair = 0; pair < GIVEN; pair++) {
-		int port = daemon_takes(pair);
-
-		if (port >= 0)
-			taken[port]++;
-	}
+	for (uint32_t pair = 0; pair < GIVEN; pair++)
+		daemon_takes(pair);
 	pass_time(3 * SECOND);
 	lb_nat_consume(nat, &(struct lb_nat_reader){.record = on_record});
 	for (uint32_t port = 0; port < CLIENT_PORTS; port++)
-		check_records(port, taken[port]);
+		check_records(port);
 	for (uint32_t i = 0; i < BACKENDS; i++)
 		check_backend(i);
 	check_entries();
@@ -889,6 +912,7 @@ static void history_begin(uint64_t seed)
 		tables_clear(ipv6);
 	h = (struct history){
 		.seed = seed, .random = lb_hash(&seed, sizeof(seed)) | 1, .ipv6 = ipv6};
+	h.rescues = seed & 1;
 	h.loss = below(4) * 6;
 	h.forgery = below(2) * 8;
 	h.races = chance(25) ? 15 : 0;
@@ -949,6 +973,7 @@ static void the_laws_hold_in_every_history(void **state)
 		      count, total.completed, total.closed, other_cpu.meetings);
 	print_message("%" PRIu64 " PROXY headers, %" PRIu64 " of them after a pause\n",
 		      total.headers, total.repeated);
+	print_message("%" PRIu64 " clients rescued\n", total.rescued);
 	for (int law = 0; law < LAW_MAX_; law++)
 		if (total.broken[law])
 			print_message("%" PRIu64 " break: %s\n", total.broken[law], laws[law]);
@@ -956,6 +981,7 @@ static void the_laws_hold_in_every_history(void **state)
 	/* Laws about connections hold easily where there is none. */
 	assert_true(total.completed >= count / 2 && total.closed >= count / 20);
 	assert_true(total.headers >= count / 4 && total.repeated >= count / 100);
+	assert_true(total.rescued >= count / 1000);
 }
 
 int main(void)

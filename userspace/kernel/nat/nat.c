@@ -434,6 +434,15 @@ bool lb_nat_take_handed(struct lb_nat *nat, uint32_t rule, const struct lb_addr 
 	return ret->rule == rule;
 }
 
+void lb_nat_put_handed(struct lb_nat *nat, const struct lb_addr *client,
+		       const struct lb_nat_handed *handed)
+{
+	struct lb_nat_listener key = lb_nat_listener_of(client);
+
+	(void)bpf_map_update_elem(bpf_map__fd(nat->skel->maps.lb_nat_handed), &key, handed,
+				  BPF_ANY);
+}
+
 struct lb_nat_answer lb_nat_take_answer(struct lb_nat *nat, const struct lb_tuple *tuple)
 {
 	struct lb_nat_answer_key key = {.sport = tuple->sport, .dport = tuple->dport};

@@ -134,6 +134,9 @@ void lb_nat_remind(struct lb_nat *nat, uint32_t entry);
  */
 bool lb_nat_take_handed(struct lb_nat *nat, uint32_t rule, const struct lb_addr *client,
 			uint64_t now_ns, struct lb_nat_handed *ret);
+/* Writes the note that lb_nat_take_handed() finds. */
+void lb_nat_put_handed(struct lb_nat *nat, const struct lb_addr *client,
+		       const struct lb_nat_handed *handed);
 /* Takes the note: a SYN-ACK with <tuple> arrived as its socket expected it; zeros: none did. */
 struct lb_nat_answer lb_nat_take_answer(struct lb_nat *nat, const struct lb_tuple *tuple);
 /* Keeps the program from <port> of the backend's <source>, until its claims are made anew. */

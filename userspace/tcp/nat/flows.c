@@ -246,7 +246,7 @@ void lb_nat_flows_note_masquerading(struct lb_nat_flows *f, bool possible)
 /* --- start and stop --------------------------------------------------------------------------- */
 
 struct lb_nat_shard *lb_nat_flows_shard(struct lb_nat_flows *f, struct lb_shard shard,
-					struct lb_account *account)
+					struct lb_account *account, lb_nat_admit_fn admit)
 {
 	struct lb_nat_shard *s;
 
@@ -256,6 +256,7 @@ struct lb_nat_shard *lb_nat_flows_shard(struct lb_nat_flows *f, struct lb_shard 
 	s->flows = f;
 	s->shard = shard;
 	s->account = account;
+	s->admit = admit;
 	lb_timer_init(&s->look, nat_on_look);
 	lb_nat_ring_init(s);
 	lb_nat_source_init(s);

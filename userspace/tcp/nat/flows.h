@@ -43,9 +43,16 @@ void lb_nat_flows_note_masquerading(struct lb_nat_flows *f, bool possible);
 
 /* --- in the thread of the shard's worker, or before it runs ----------------------------------- */
 
+/*
+ * Lets the worker of <account> serve <fd> as if a listener of the rule had accepted it. False: it
+ * cannot, and the caller still has <fd>.
+ */
+typedef bool (*lb_nat_admit_fn)(struct lb_account *account, uint32_t rule_hash, int fd,
+				const struct lb_addr *client);
+
 /* Prepares the part of the worker with <shard>, once. It belongs to <f>. NULL for NULL. */
 struct lb_nat_shard *lb_nat_flows_shard(struct lb_nat_flows *f, struct lb_shard shard,
-					struct lb_account *account);
+					struct lb_account *account, lb_nat_admit_fn admit);
 /* Begins to work for <table>, whose source <s> is. */
 void lb_nat_shard_start(struct lb_nat_shard *s, struct lb_flow_table *table);
 

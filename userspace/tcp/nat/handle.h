@@ -28,6 +28,7 @@ struct lb_nat_shard {
 	struct lb_shard shard;
 	struct lb_flow_source source;
 	struct lb_account *account;
+	lb_nat_admit_fn admit;
 	struct lb_flow_table *table; /* NULL: stopped */
 	/* flows.c */
 	struct lb_timer look;
@@ -100,6 +101,11 @@ bool lb_nat_ring_read(struct lb_nat_shard *s);
 void lb_nat_ring_look(struct lb_nat_shard *s);
 /* Lets all waiting clients look for a slot again. The first shard only. */
 void lb_nat_ring_serve_queues(struct lb_nat_shard *s);
+
+/* --- rescue.c --------------------------------------------------------------------------------- */
+
+/* Answers LB_NAT_NOTICE_HELD. */
+void lb_nat_rescue(struct lb_nat_shard *s, uint32_t entry);
 
 /* --- source.c --------------------------------------------------------------------------------- */
 

@@ -117,6 +117,8 @@ static void ring_handle_notices(struct lb_nat_shard *s)
 
 		if (n->kind == LB_NAT_NOTICE_CLOSED)
 			ring_on_closed(s, n);
+		else if (n->kind == LB_NAT_NOTICE_HELD)
+			lb_nat_rescue(s, n->index);
 		else
 			s->work += lb_nat_claims_answer(&s->flows->claims, n);
 	}

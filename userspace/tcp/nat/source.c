@@ -58,13 +58,18 @@ static void source_count_in(struct lb_nat_shard *s, uint32_t entry, uint32_t bac
  */
 static bool source_claim(struct lb_graft *g, struct lb_nat_side *side)
 {
-	uint32_t live = LB_NAT_SLOT | LB_NAT_RECORD;
+	uint32_t held = __atomic_load_n(&side->live, __ATOMIC_ACQUIRE) & LB_NAT_HELD;
+	uint32_t live = LB_NAT_SLOT | LB_NAT_RECORD | held;
 
 	__atomic_store_n(&g->owner, LB_GRAFT_KEPT, __ATOMIC_SEQ_CST);
 	if (__atomic_load_n(&g->stage, __ATOMIC_SEQ_CST) == LB_GRAFT_FULL &&
 	    __atomic_compare_exchange_n(&side->live, &live, 0, false, __ATOMIC_SEQ_CST,
-					__ATOMIC_SEQ_CST))
+					__ATOMIC_SEQ_CST)) {
+		/* No rescue has come. The client's answer makes the backend repeat its reset. */
+		if (held)
+			(void)lb_graft_prompt_client(g);
 		return true;
+	}
 	__atomic_store_n(&g->owner, LB_GRAFT_BY_PROGRAM, __ATOMIC_SEQ_CST);
 	return false;
 }
@@ -73,7 +78,8 @@ static bool source_claim(struct lb_graft *g, struct lb_nat_side *side)
 static bool source_has_flow(const struct lb_graft *g, const struct lb_nat_side *side)
 {
 	return __atomic_load_n(&g->stage, __ATOMIC_ACQUIRE) == LB_GRAFT_FULL &&
-	       __atomic_load_n(&side->live, __ATOMIC_ACQUIRE) == (LB_NAT_SLOT | LB_NAT_RECORD) &&
+	       (__atomic_load_n(&side->live, __ATOMIC_ACQUIRE) & ~(uint32_t)LB_NAT_HELD) ==
+		       (LB_NAT_SLOT | LB_NAT_RECORD) &&
 	       !lb_graft_has_ended(g);
 }
 

@@ -31,15 +31,25 @@ void lb_accept_share(int migrate_fd)
 	accept_migrate_fd = migrate_fd;
 }
 
-static int accept_bind_and_listen(int fd, const struct lb_addr *addr, bool reuseport)
+/* Accepted connections inherit these options from a listener, which saves system calls for each. */
+static int accept_set_options(int fd)
 {
 	const int one = 1;
 
-	/* Accepted connections inherit these options, which saves system calls for each. */
 	if (setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one)) ||
 	    setsockopt(fd, SOL_SOCKET, SO_OOBINLINE, &one, sizeof(one)) ||
 	    setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &one, sizeof(one)))
 		return -errno;
+	return 0;
+}
+
+static int accept_bind_and_listen(int fd, const struct lb_addr *addr, bool reuseport)
+{
+	const int one = 1;
+	int err = accept_set_options(fd);
+
+	if (err)
+		return err;
 	if (reuseport && setsockopt(fd, SOL_SOCKET, SO_REUSEPORT, &one, sizeof(one)))
 		return -errno;
 	if (addr->sa.sa_family == AF_INET6 &&
@@ -119,7 +129,7 @@ int lb_accept_adopt_any(int fd)
 int lb_accept_adopt(int fd)
 {
 	const int one = 1;
-	int err = lb_accept_adopt_any(fd);
+	int err = lb_accept_adopt_any(fd) ?: accept_set_options(fd);
 
 	if (err)
 		return err;
@@ -128,12 +138,7 @@ int lb_accept_adopt(int fd)
 	 * beside this one. The kernel checks the option's current value, and creates the reuseport
 	 * group when the second socket is added (6.1: inet_csk_bind_conflict, reuseport_add_sock).
 	 */
-	if (setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one)) ||
-	    setsockopt(fd, SOL_SOCKET, SO_OOBINLINE, &one, sizeof(one)) ||
-	    setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &one, sizeof(one)) ||
-	    setsockopt(fd, SOL_SOCKET, SO_REUSEPORT, &one, sizeof(one)))
-		return -errno;
-	return 0;
+	return setsockopt(fd, SOL_SOCKET, SO_REUSEPORT, &one, sizeof(one)) ? -errno : 0;
 }
 
 static void accept_pause_accepting(struct lb_acceptor *a, const char *cause)
@@ -200,6 +205,14 @@ static bool accept_clients(struct lb_acceptor *a)
 		 * accepted (ECONNABORTED and others, see accept(2)).
 		 */
 	}
+	return true;
+}
+
+bool lb_accept_admit(struct lb_acceptor *a, int fd, const struct lb_addr *client)
+{
+	if (!accept_has_descriptors(a) || accept_set_options(fd))
+		return false;
+	lb_session_new(a->env, a->rule, fd, client);
 	return true;
 }
 

@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #include "base/cleanup.h"
+#include "base/hash.h"
 #include "tcp/session/accept.h"
 #include "tcp/sockets/keepalive.h"
 #include "tcp/sockets/segments.h"
@@ -137,6 +138,20 @@ void lb_listeners_visit_rules(struct lb_list *listeners,
 
 		fn(arg, l->rule, l->acceptor.watch.fd, &l->filter);
 	}
+}
+
+bool lb_listeners_admit(struct lb_list *listeners, uint32_t rule_hash, int fd,
+			const struct lb_addr *client)
+{
+	lb_list_for_each (node, listeners) {
+		struct lb_listener *l = listener_of(node);
+
+		if (lb_hash_name(l->rule->config->name) != rule_hash)
+			continue;
+		lb_keepalive_replace(fd, &l->rule->config->timeouts);
+		return lb_accept_admit(&l->acceptor, fd, client);
+	}
+	return false;
 }
 
 void lb_listeners_freeze_sticky(struct lb_list *listeners, bool on)

@@ -34,6 +34,7 @@
 #define ECN_MODE_ACCECN 2
 
 /* From netinet/tcp.h, which cannot be included together with linux/tcp.h. */
+#define TCPOPT_WINDOW    3
 #define TCPOPT_TIMESTAMP 8
 
 /* Size of the timestamp option, which the kernel takes from a segment's payload. */
@@ -434,6 +435,35 @@ int lb_graft_socket_return(const struct lb_graft_connection *c, uint32_t seq, ui
 	if (fd >= 0 && err)
 		lb_graft_socket_vanish(fd);
 	return err ? err : fd;
+}
+
+int lb_graft_socket_establish(const struct lb_graft_connection *c,
+			      const struct lb_graft_handshake *h)
+{
+	const struct tcp_repair_opt scales = {TCPOPT_WINDOW,
+					      (uint32_t)h->own_scale << 16 | h->peer_scale};
+	const struct tcp_repair_window window = {.snd_wl1 = h->ack,
+						 .snd_wnd = h->window,
+						 .max_window = h->window,
+						 .rcv_wnd = WINDOW,
+						 .rcv_wup = h->ack};
+	int fd = socket_stand_in(c, h->seq, h->ack, h->mss), err = 0;
+
+	if (fd < 0)
+		return fd;
+	if (setsockopt(fd, IPPROTO_TCP, TCP_REPAIR_OPTIONS, &scales, sizeof(scales)) ||
+	    setsockopt(fd, IPPROTO_TCP, TCP_REPAIR_WINDOW, &window, sizeof(window)))
+		err = -errno;
+	if (!err && h->tsval)
+		err = socket_add_timestamps(fd, *h->tsval);
+	if (err)
+		lb_graft_socket_vanish(fd);
+	return err ? err : fd;
+}
+
+void lb_graft_socket_begin(int fd)
+{
+	(void)socket_leave_repair(fd, TCP_REPAIR_OFF);
 }
 
 void lb_graft_socket_part(int fd)

@@ -112,6 +112,24 @@ int lb_graft_socket_echo(const struct lb_graft_connection *c, uint32_t seq, uint
  */
 int lb_graft_socket_return(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack,
 			   const uint32_t *tsval);
+/* What a handshake with the peer has agreed on. */
+struct lb_graft_handshake {
+	uint32_t seq, ack; /* the numbers of our first byte and of the peer's */
+	uint32_t window;   /* the peer's, in bytes */
+	uint16_t mss;      /* the peer's; 0: it has named none */
+	uint8_t peer_scale, own_scale;
+	const uint32_t *tsval; /* see lb_graft_socket_nudge() */
+};
+
+/*
+ * Like lb_graft_socket_return(), but the socket is fit to carry a whole connection that has only
+ * had its handshake. It uses neither SACK nor ECN, which is right whatever the peer does.
+ */
+int lb_graft_socket_establish(const struct lb_graft_connection *c,
+			      const struct lb_graft_handshake *h);
+/* Lets such a socket begin, with a window probe. A peer that has gone answers it with a reset. */
+void lb_graft_socket_begin(int fd);
+
 /*
  * Closes a socket of lb_graft_socket_return() in good order. The kernel sends a FIN with the <seq>
  * given there, and repeats it until the peer acknowledges it. What the peer sends afterwards is

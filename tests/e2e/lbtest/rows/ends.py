@@ -9,7 +9,8 @@ import socket
 import struct
 import time
 
-from ..net import BACKEND, CLIENT, LB
+from ..grafting import endpoint
+from ..net import BACKEND, BACKEND_ADDR, CLIENT, LB
 from ..process import wait_until
 from ..scene import PORTS
 from ..table import Table
@@ -133,6 +134,39 @@ def a_stop_while_the_clients_ack_is_under_way(s):
     s.daemon.wait_stopped()
     s.run("nft flush ruleset", CLIENT)
     assert client.echo() == "reset"
+
+
+def backend_goes_in_the_handshake(family, local, header, returns, s):
+    """The backend closes its listener while the client's ACK is under way."""
+    s.family, side = family, LB if local else BACKEND
+    address = {4: "127.0.0.1", 6: "::1"}[family] if local else BACKEND_ADDR[family]
+    firewall(s, loose=0)
+    s.move_backends(side)
+    s.start(backends=[{"addr": endpoint(address, PORTS[letter]), "max_connections": 1}
+                      for letter in "BA"], balance="first", proxy_protocol=header,
+            client_connection_limit=1)
+    s.warm()
+    chain(s, CLIENT, "output", "tcp flags == ack drop")
+    client = s.connect(asks=False)
+    s.servers["B"].close()
+    if returns:
+        s.serve("B", side)
+    s.run("nft flush ruleset", CLIENT)
+    client.ask()
+    assert client.got == ("B" if returns else "A")
+    for _ in range(20):
+        assert client.echo(50000) == "echo"
+    s.close(client)
+    assert s.acceleration != "auto" or s.line_of(client)["why"] == "retry"
+    if not returns:
+        s.serve("B", side)
+    s.expect("B")  # its only slot is free again
+
+
+for name, *case in (("stops", 4, False, False, False), ("restarts", 6, False, True, True),
+                    ("on_this_host_stops", 4, True, True, False)):
+    row(functools.partial(backend_goes_in_the_handshake, *case),
+        f"a_backend_{name}_in_the_handshake")
 
 
 @row

@@ -36,7 +36,7 @@ static struct lb_nat_backend *begin(void)
 	assert_int_equal(lb_nat_backends_new(&backends, NULL), 0);
 	assert_int_equal(lb_nat_flows_new(&flows, NULL, backends, fx.grafts), 0);
 	assert_int_equal(lb_nat_backends_add(backends, &fx.rule, &fx.backend, &index), 0);
-	shard = lb_nat_flows_shard(flows, (struct lb_shard){0, 1}, &fx.account);
+	shard = lb_nat_flows_shard(flows, (struct lb_shard){0, 1}, &fx.account, NULL);
 	fx.source = lb_nat_shard_source(shard);
 	start();
 	lb_nat_shard_start(shard, fx.flows);
@@ -495,6 +495,20 @@ static void notice(uint16_t kind)
 		nat.ring->fn(nat.ring, EPOLLIN);
 }
 
+/* No socket can be made here. */
+static void a_client_that_cannot_be_rescued_is_prompted_for_its_reset(void **state)
+{
+	struct lb_nat_backend *shared = begin();
+	struct lb_graft *g = flow_of(0, 0);
+
+	nat.sides[0].live |= LB_NAT_HELD;
+	notice(LB_NAT_NOTICE_HELD);
+	assert_true(shared->flows == 1 && fx.hooked[0] && !fx.probes[LB_LEG_CLIENT]);
+	advance(2100);
+	assert_true(g->owner == LB_GRAFT_KEPT && !nat.sides[0].live && !shared->flows);
+	assert_int_equal(fx.probes[LB_LEG_CLIENT], 1);
+}
+
 static void an_end_after_a_pause_wakes_the_daemon_and_further_ones_are_polled(void **state)
 {
 	fx.conntrack_used = true;
@@ -776,6 +790,7 @@ int main(void)
 		TEST(refusals_count_as_failures_of_the_backend),
 		TEST(a_syn_is_repeated_after_each_timeout_until_a_backend_answers),
 		TEST(a_client_in_the_queue_gets_the_slot_of_a_flow_that_has_ended),
+		TEST(a_client_that_cannot_be_rescued_is_prompted_for_its_reset),
 		TEST(an_end_after_a_pause_wakes_the_daemon_and_further_ones_are_polled),
 		TEST(the_next_connection_from_the_same_port_keeps_an_entry),
 		TEST(a_repair_leaves_no_entry_of_a_connection_that_is_over),

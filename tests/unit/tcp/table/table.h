@@ -492,6 +492,16 @@ int lb_graft_socket_return(const struct lb_graft_connection *c, uint32_t seq, ui
 	return (int)(1000 + fx.returned_count++);
 }
 
+int lb_graft_socket_establish(const struct lb_graft_connection *c,
+			      const struct lb_graft_handshake *h)
+{
+	return -EMFILE;
+}
+
+void lb_graft_socket_begin(int fd)
+{
+}
+
 void lb_graft_socket_part(int fd)
 {
 	fx.parted++;
@@ -584,6 +594,11 @@ struct lb_nat_lease *lb_nat_lease(struct lb_nat *n, uint32_t backend)
 void lb_nat_void_leases(struct lb_nat *n)
 {
 	nat.terms.void_ns = lb_clock_ns();
+}
+
+void lb_nat_put_handed(struct lb_nat *n, const struct lb_addr *client,
+		       const struct lb_nat_handed *handed)
+{
 }
 
 void lb_nat_note_taken(struct lb_nat *n, uint32_t backend, uint32_t source, uint16_t port)

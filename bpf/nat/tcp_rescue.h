@@ -1,0 +1,55 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR MIT */
+/*
+ * Withholds the reset of a backend that has forgotten its handshake: see RESCUE in
+ * include/lb/nat.h.
+ *
+ * No byte may reach two backends. A reset without ACK comes from a host that has no socket for the
+ * packet (tcp_v4_send_reset). Had there been one, the backend would have acknowledged the first
+ * bytes at once. That ACK might be lost, so a client that has had time to repeat bytes is reset.
+ */
+#ifndef LB_BPF_NAT_TCP_RESCUE_H
+#define LB_BPF_NAT_TCP_RESCUE_H
+
+#include "graft/packet.h"
+#include "nat/debts.h"
+
+/* The daemon may be dead, so further resets pass after this time. */
+#define NAT_RESCUE_NS 1000000000ll
+
+static __always_inline bool nat_has_repeated(const struct lb_graft *g, const struct lb_nat_side *s)
+{
+	__u32 header = g->leg[1].flags & LB_GRAFT_HEADER_PENDING ? s->header.len : 0;
+
+	return g->leg[0].came.payload > g->leg[0].bytes + header;
+}
+
+/* Whether the backend's reset in <p> has to be dropped. Not static: the verifier checks it once. */
+__noinline int nat_withholds_reset(const struct packet *p)
+{
+	const __u32 open = LB_NAT_SLOT | LB_NAT_RECORD, entry = p ? p->entry : 0;
+	const struct lb_nat_config *c = nat_config_of();
+	const struct lb_graft *g = graft_of(entry);
+	struct lb_nat_side *s = nat_side_of(entry);
+	struct lb_nat_notice *n;
+	__u32 live;
+
+	if (!p || !c || !g || !s)
+		return false;
+	live = *(volatile __u32 *)&s->live;
+	if (live & LB_NAT_HELD)
+		return !(live & LB_NAT_SLOT) ||
+		       (__s64)(bpf_ktime_get_ns() - s->sent_ns) < NAT_RESCUE_NS;
+	if (live != open || c->closed || p->f.th.ack || !g->leg[1].ifindex ||
+	    bpf_ntohl(p->f.th.seq) != g->leg[1].seq_end || !lb_nat_is_unanswered(g) ||
+	    nat_has_repeated(g, s))
+		return false;
+	n = nat_notice_new(LB_NAT_NOTICE_HELD, entry);
+	if (!n)
+		return false;
+	s->sent_ns = bpf_ktime_get_ns();
+	live = __sync_val_compare_and_swap(&s->live, open, open | LB_NAT_HELD);
+	bpf_ringbuf_submit(n, BPF_RB_FORCE_WAKEUP);
+	return live == open || live & LB_NAT_HELD;
+}
+
+#endif
