@@ -4,6 +4,7 @@ TLS termination: certificates, client certificates, sessions, and what log and b
 """
 import re
 import shutil
+import socket
 import ssl
 import time
 
@@ -12,7 +13,7 @@ import pytest
 from lbtest import tls
 from lbtest.certs import Authority
 from lbtest.daemon import rule
-from lbtest.net import BACKEND_ADDR, CLIENT, LB_ADDR
+from lbtest.net import BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
 from lbtest.tls_rule import (  # fixtures, too
     AT, BACK, LISTEN, Recorder, ca, echo, pair, ping, refused, serve, start)
@@ -35,6 +36,20 @@ def test_data_arrives_and_the_log_counts_the_payload(net, start, echo, ca, versi
     assert d.metric("l4lb_tls_handshakes_total", side="client", result="full") == 1
     assert d.metric("l4lb_tls_certificate_expiry_seconds") > time.time()
     d.check_idle()
+    d.stop()
+
+
+def test_the_end_of_a_handshake_is_acknowledged_at_once(net, start, echo, ca):
+    """A client without TCP_NODELAY sends its request only then."""
+    def delayed():
+        return int(run(*net.inside(LB), "nstat", "-asz", "TcpExtDelayedACKs").stdout.split()[-2])
+    d = start()
+    context, before = tls.client_context(ca.cert, version=ssl.TLSVersion.TLSv1_3), delayed()
+    for _ in range(20):
+        with tls.connect(net, AT, context) as c:
+            c.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 0)
+            ping(c)
+    assert delayed() - before < 10
     d.stop()
 
 

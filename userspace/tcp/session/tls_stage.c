@@ -16,6 +16,7 @@
 #include "base/clock.h"
 #include "tcp/session/terms.h"
 #include "tcp/sockets/tls_relay.h"
+#include "tcp/table/repair.h"
 #include "tls/backend.h"
 #include "tls/ktls.h"
 #include "tls/tls.h"
@@ -117,6 +118,8 @@ static void tls_note_shaken(struct lb_session *s, unsigned int i)
 		  SSL_session_reused(leg->tls.ssl) ? LB_HANDSHAKE_RESUMED : LB_HANDSHAKE_FULL);
 	lb_tls_context_watch(leg->tls.ssl, &leg->tls.heard);
 	lb_timer_stop(s->env->carrier.loop, &s->timer);
+	/* If the peer has spoken last, Nagle's algorithm makes its first bytes wait for our ACK. */
+	lb_graft_socket_acknowledge(leg->watch.fd);
 	/* OpenSSL may have read payload already, for which no event will come. */
 	leg->readable = true;
 	s->pair.tls.fin_for_cut =
