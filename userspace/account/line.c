@@ -19,18 +19,32 @@ struct text {
 	bool json;
 };
 
-static inline void line_add_bytes(struct text *t, const char *bytes, size_t len)
+/* For functions that get constant texts: the compiler then copies these without a call. */
+#define LINE_INLINE static inline __attribute__((always_inline))
+
+LINE_INLINE void line_copy(struct text *t, const char *bytes, size_t len)
 {
-	if (len >= t->left)
-		len = t->left - 1;
 	memcpy(t->at, bytes, len);
 	t->at += len;
 	t->left -= len;
 	*t->at = '\0';
 }
 
-/* Inline, so that the compiler knows the length of constant texts. */
-static inline void line_add(struct text *t, const char *s)
+/* Adds as much of <bytes> as has room. */
+static void line_fill_up(struct text *t, const char *bytes, size_t len)
+{
+	line_copy(t, bytes, len < t->left ? len : t->left - 1);
+}
+
+LINE_INLINE void line_add_bytes(struct text *t, const char *bytes, size_t len)
+{
+	if (len < t->left)
+		line_copy(t, bytes, len);
+	else
+		line_fill_up(t, bytes, len);
+}
+
+LINE_INLINE void line_add(struct text *t, const char *s)
 {
 	line_add_bytes(t, s, strlen(s));
 }
@@ -42,11 +56,17 @@ static void line_add_digits(struct text *t, uint64_t value)
 	line_add_bytes(t, digits, (size_t)(lb_decimal(digits, value) - digits));
 }
 
-static void line_add_key(struct text *t, const char *key)
+LINE_INLINE void line_add_key(struct text *t, const char *key)
 {
-	line_add(t, t->json ? ",\"" : " ");
-	line_add(t, key);
-	line_add(t, t->json ? "\":" : "=");
+	if (t->json) {
+		line_add(t, ",\"");
+		line_add(t, key);
+		line_add(t, "\":");
+	} else {
+		line_add(t, " ");
+		line_add(t, key);
+		line_add(t, "=");
+	}
 }
 
 /*
@@ -79,16 +99,21 @@ static void line_add_json_word(struct text *t, const char *word)
 	t->left -= len;
 }
 
-/* Writes a field. A <value> of NULL becomes `-`, or null in JSON. */
-static void line_add_string(struct text *t, const char *key, const char *value)
+/* A <value> of NULL becomes `-`, or null in JSON. */
+static void line_add_value(struct text *t, const char *value)
 {
-	line_add_key(t, key);
 	if (!value)
 		line_add(t, t->json ? "null" : "-");
 	else if (t->json)
 		line_add_json_word(t, value);
 	else
 		line_add_word(t, value);
+}
+
+LINE_INLINE void line_add_string(struct text *t, const char *key, const char *value)
+{
+	line_add_key(t, key);
+	line_add_value(t, value);
 }
 
 static void line_add_id(struct text *t, uint64_t id)
@@ -101,7 +126,7 @@ static void line_add_id(struct text *t, uint64_t id)
 	line_add_string(t, "id", digits);
 }
 
-static void line_add_number(struct text *t, const char *key, uint64_t value)
+LINE_INLINE void line_add_number(struct text *t, const char *key, uint64_t value)
 {
 	line_add_key(t, key);
 	line_add_digits(t, value);
