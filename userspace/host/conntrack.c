@@ -97,34 +97,69 @@ static size_t conntrack_length(const struct request *r)
 	return r->n ? (size_t)((char *)r->n - r->buf) + r->n->nlmsg_len : 0;
 }
 
+/*
+ * Adds an attribute to the last message. A flow's requests have some fifty of them, and libmnl
+ * would take several calls for each.
+ */
+static inline struct nlattr *conntrack_put(struct request *r, uint16_t type, const void *value,
+					   uint16_t len)
+{
+	struct nlattr *a = (struct nlattr *)((char *)r->n + r->n->nlmsg_len);
+
+	r->n->nlmsg_len += MNL_ALIGN(sizeof(*a) + len);
+	memset(a, 0, MNL_ALIGN(sizeof(*a) + len));
+	*a = (struct nlattr){.nla_len = (uint16_t)(sizeof(*a) + len), .nla_type = type};
+	memcpy(a + 1, value, len);
+	return a;
+}
+
+static void conntrack_put_be32(struct request *r, uint16_t type, uint32_t value)
+{
+	conntrack_put(r, type, &(uint32_t){htonl(value)}, sizeof(value));
+}
+
+static struct nlattr *conntrack_begin_nest(struct request *r, uint16_t type)
+{
+	return conntrack_put(r, type | NLA_F_NESTED, "", 0);
+}
+
+static void conntrack_end_nest(const struct request *r, struct nlattr *nest)
+{
+	nest->nla_len = (uint16_t)((char *)r->n + r->n->nlmsg_len - (char *)nest);
+}
+
 static void conntrack_begin(struct request *r, bool ipv6, uint16_t type, uint16_t flags)
 {
-	struct nfgenmsg *m;
+	const struct nfgenmsg m = {.nfgen_family = ipv6 ? AF_INET6 : AF_INET,
+				   .version = NFNETLINK_V0};
 
-	/* libmnl 1.0.4 does not clear the padding of attributes. */
-	r->n = mnl_nlmsg_put_header(memset(r->buf + conntrack_length(r), 0, REQUEST_MAX));
-	r->n->nlmsg_type = (uint16_t)(NFNL_SUBSYS_CTNETLINK << 8 | type);
-	r->n->nlmsg_flags = NLM_F_REQUEST | flags;
-	m = mnl_nlmsg_put_extra_header(r->n, sizeof(*m));
-	m->nfgen_family = ipv6 ? AF_INET6 : AF_INET;
-	m->version = NFNETLINK_V0;
+	r->n = (struct nlmsghdr *)(r->buf + conntrack_length(r));
+	*r->n = (struct nlmsghdr){.nlmsg_len = sizeof(*r->n) + sizeof(m),
+				  .nlmsg_type = (uint16_t)(NFNL_SUBSYS_CTNETLINK << 8 | type),
+				  .nlmsg_flags = NLM_F_REQUEST | flags};
+	memcpy(r->n + 1, &m, sizeof(m));
 }
 
 static void conntrack_put_tuple(struct request *r, uint16_t type, const struct lb_tuple *t)
 {
-	size_t len = t->ipv6 ? sizeof(t->saddr) : sizeof(t->saddr[0]);
-	struct nlattr *tuple = mnl_attr_nest_start(r->n, type), *part;
+	const uint8_t protocol = t->udp ? IPPROTO_UDP : IPPROTO_TCP;
+	struct nlattr *tuple = conntrack_begin_nest(r, type), *part;
 
-	part = mnl_attr_nest_start(r->n, CTA_TUPLE_IP);
-	mnl_attr_put(r->n, t->ipv6 ? CTA_IP_V6_SRC : CTA_IP_V4_SRC, len, t->saddr);
-	mnl_attr_put(r->n, t->ipv6 ? CTA_IP_V6_DST : CTA_IP_V4_DST, len, t->daddr);
-	mnl_attr_nest_end(r->n, part);
-	part = mnl_attr_nest_start(r->n, CTA_TUPLE_PROTO);
-	mnl_attr_put_u8(r->n, CTA_PROTO_NUM, t->udp ? IPPROTO_UDP : IPPROTO_TCP);
-	mnl_attr_put_u16(r->n, CTA_PROTO_SRC_PORT, t->sport);
-	mnl_attr_put_u16(r->n, CTA_PROTO_DST_PORT, t->dport);
-	mnl_attr_nest_end(r->n, part);
-	mnl_attr_nest_end(r->n, tuple);
+	part = conntrack_begin_nest(r, CTA_TUPLE_IP);
+	if (t->ipv6) {
+		conntrack_put(r, CTA_IP_V6_SRC, t->saddr, sizeof(t->saddr));
+		conntrack_put(r, CTA_IP_V6_DST, t->daddr, sizeof(t->daddr));
+	} else {
+		conntrack_put(r, CTA_IP_V4_SRC, t->saddr, sizeof(t->saddr[0]));
+		conntrack_put(r, CTA_IP_V4_DST, t->daddr, sizeof(t->daddr[0]));
+	}
+	conntrack_end_nest(r, part);
+	part = conntrack_begin_nest(r, CTA_TUPLE_PROTO);
+	conntrack_put(r, CTA_PROTO_NUM, &protocol, sizeof(protocol));
+	conntrack_put(r, CTA_PROTO_SRC_PORT, &t->sport, sizeof(t->sport));
+	conntrack_put(r, CTA_PROTO_DST_PORT, &t->dport, sizeof(t->dport));
+	conntrack_end_nest(r, part);
+	conntrack_end_nest(r, tuple);
 }
 
 /* <more>: further IP_CT_TCP_FLAG_.. of both directions. */
@@ -132,14 +167,14 @@ static void conntrack_put_liberal(struct request *r, uint8_t state, uint8_t more
 {
 	const uint8_t flags = IP_CT_TCP_FLAG_BE_LIBERAL | more;
 	const struct nf_ct_tcp_flags liberal = {flags, flags};
-	struct nlattr *info = mnl_attr_nest_start(r->n, CTA_PROTOINFO);
-	struct nlattr *tcp = mnl_attr_nest_start(r->n, CTA_PROTOINFO_TCP);
+	struct nlattr *info = conntrack_begin_nest(r, CTA_PROTOINFO);
+	struct nlattr *tcp = conntrack_begin_nest(r, CTA_PROTOINFO_TCP);
 
-	mnl_attr_put_u8(r->n, CTA_PROTOINFO_TCP_STATE, state);
-	mnl_attr_put(r->n, CTA_PROTOINFO_TCP_FLAGS_ORIGINAL, sizeof(liberal), &liberal);
-	mnl_attr_put(r->n, CTA_PROTOINFO_TCP_FLAGS_REPLY, sizeof(liberal), &liberal);
-	mnl_attr_nest_end(r->n, tcp);
-	mnl_attr_nest_end(r->n, info);
+	conntrack_put(r, CTA_PROTOINFO_TCP_STATE, &state, sizeof(state));
+	conntrack_put(r, CTA_PROTOINFO_TCP_FLAGS_ORIGINAL, &liberal, sizeof(liberal));
+	conntrack_put(r, CTA_PROTOINFO_TCP_FLAGS_REPLY, &liberal, sizeof(liberal));
+	conntrack_end_nest(r, tcp);
+	conntrack_end_nest(r, info);
 }
 
 static struct lb_tuple conntrack_reverse_of(const struct lb_tuple *t)
@@ -177,7 +212,7 @@ static void conntrack_begin_new(struct request *r, const struct lb_tuple *first,
 	conntrack_begin(r, first->ipv6, IPCTNL_MSG_CT_NEW, NLM_F_CREATE | flags);
 	conntrack_put_tuple(r, CTA_TUPLE_ORIG, first);
 	conntrack_put_tuple(r, CTA_TUPLE_REPLY, &back);
-	mnl_attr_put_u32(r->n, CTA_TIMEOUT, htonl(timeout_s));
+	conntrack_put_be32(r, CTA_TIMEOUT, timeout_s);
 }
 
 /* The same, with the state of a TCP connection. */
@@ -194,7 +229,7 @@ static void conntrack_build_entry(struct request *r, const struct lb_tuple *firs
 				  uint32_t timeout_s)
 {
 	conntrack_build_new(r, first, 0, timeout_s, TCP_CONNTRACK_ESTABLISHED);
-	mnl_attr_put_u32(r->n, CTA_STATUS, htonl(ASSURED));
+	conntrack_put_be32(r, CTA_STATUS, ASSURED);
 }
 
 /*
@@ -511,7 +546,7 @@ void lb_conntrack_expect(const struct lb_tuple *tuple, bool outgoing)
 	conntrack_build_forget(&r, tuple);
 	conntrack_begin_new(&r, &first, 0, EXPECT_S);
 	conntrack_put_liberal(&r, TCP_CONNTRACK_ESTABLISHED, IP_CT_TCP_FLAG_CLOSE_INIT);
-	mnl_attr_put_u32(r.n, CTA_STATUS, htonl(ASSURED));
+	conntrack_put_be32(&r, CTA_STATUS, ASSURED);
 	__atomic_store_n(&expected_ms, lb_clock_ms(), __ATOMIC_SEQ_CST);
 	conntrack_report(&r);
 }
@@ -760,7 +795,7 @@ void lb_conntrack_hold_all(const struct lb_conntrack_hold *all, size_t count)
 				    TCP_CONNTRACK_ESTABLISHED);
 		/* The kernel refuses to clear IPS_ASSURED, but it has set the time by then. */
 		if (all[i].answered)
-			mnl_attr_put_u32(r.n, CTA_STATUS, htonl(status));
+			conntrack_put_be32(&r, CTA_STATUS, status);
 		if (!all[i].make)
 			r.n->nlmsg_flags &= (uint16_t)~NLM_F_CREATE;
 	}
