@@ -155,6 +155,9 @@ enum {
 	LB_GRAFT_TRACKED = 1 << 19,
 	/* Leg 1: the client's next SYN came before that, and has got a challenge ACK. */
 	LB_GRAFT_PUT_OFF = 1 << 19,
+	/* Leg 1, with LB_GRAFT_BEGAN_AS_NAT: this connection's entry in conntrack is still the
+	 * claim of its port (lb/nat_lease.h). The daemon sets and clears the flag. */
+	LB_GRAFT_ON_CLAIM = LB_GRAFT_ALTERED,
 };
 
 /*

@@ -116,7 +116,7 @@ static uint32_t claims_refill(struct lb_nat_claims *c, uint32_t backend, uint64_
 		MIN(__atomic_load_n(&b->source_count, __ATOMIC_ACQUIRE), LB_NAT_SOURCES_MAX);
 	uint32_t ports = (uint32_t)config->port_max - config->port_min + 1, all = sources * ports;
 	uint32_t cursor = __atomic_load_n(&b->cursor, __ATOMIC_RELAXED), turn = lease->claimed;
-	uint64_t now = lb_clock_ns(), since = lease->claimed_ns;
+	uint64_t now = lb_clock_ns(), since = lease->claimed_ns, made = claims->made_ns;
 	uint32_t ahead = claims_add_spare(c, claims_ahead(claims, cursor, now), now);
 	uint32_t end = cursor + ahead, count = 0;
 
@@ -125,11 +125,13 @@ static uint32_t claims_refill(struct lb_nat_claims *c, uint32_t backend, uint64_
 	if (!lb_nat_holds(lb_nat_terms(c->nat), since, age_ns, now) ||
 	    (int32_t)(cursor - turn) > 0) {
 		claims->from = turn = cursor;
-		since = now;
+		made = since = now;
 	}
 	/* <now> was read before, so these claims are void if masquerading has begun since. */
-	if (!claims_are_needed(c, b, sources))
+	if (!claims_are_needed(c, b, sources)) {
 		turn = claims->from + all;
+		made = 0;
+	}
 	if ((int32_t)(end - turn) > 0 && turn - claims->from < all) {
 		count = MIN(end - turn, all - (turn - claims->from));
 		claims_make(c->nat, backend, sources, ports, turn, count);
@@ -137,6 +139,7 @@ static uint32_t claims_refill(struct lb_nat_claims *c, uint32_t backend, uint64_
 	}
 	if (turn - claims->from >= all)
 		turn = cursor + AHEAD_ALL;
+	__atomic_store_n(&claims->made_ns, made, __ATOMIC_SEQ_CST);
 	/* The time comes last: it makes the program forget the taken ports of earlier claims. */
 	__atomic_store_n(&lease->claimed, turn, __ATOMIC_SEQ_CST);
 	__atomic_store_n(&lease->running_out, turn - ahead / 2, __ATOMIC_SEQ_CST);
@@ -158,6 +161,19 @@ uint32_t lb_nat_claims_answer(struct lb_nat_claims *c, const struct lb_nat_notic
 		count = claims_refill(c, n->index, SECOND_NS);
 	pthread_mutex_unlock(&c->lock);
 	return count;
+}
+
+uint64_t lb_nat_claims_time(const struct lb_nat_claims *c, uint32_t backend, uint64_t accept_ns)
+{
+	uint64_t made = __atomic_load_n(&c->backends[backend].made_ns, __ATOMIC_SEQ_CST);
+
+	/* The lease has another time if its number has got another backend. */
+	if (made != __atomic_load_n(&lb_nat_lease(c->nat, backend)->claimed_ns, __ATOMIC_SEQ_CST))
+		return 0;
+	return made < accept_ns &&
+			       lb_nat_holds(lb_nat_terms(c->nat), made, LB_NAT_CLAIM_NS, accept_ns)
+		       ? made
+		       : 0;
 }
 
 void lb_nat_claims_init(struct lb_nat_claims *c, struct lb_nat *nat, const struct lb_grafts *grafts)

@@ -22,6 +22,7 @@ struct lb_nat_backend_claims {
 	uint32_t cursor;    /* the cursor at the last refill */
 	uint32_t ahead;     /* how many ports the last refill claimed in advance */
 	uint64_t filled_ns; /* the time of the last refill */
+	uint64_t made_ns;   /* atomic: lb_nat_lease.claimed_ns, or 0 if some ports have no entry */
 };
 
 struct lb_nat_claims {
@@ -39,5 +40,10 @@ void lb_nat_claims_fini(struct lb_nat_claims *c);
 
 /* Does what a notice of the program asks for. Returns how many ports it has claimed. */
 uint32_t lb_nat_claims_answer(struct lb_nat_claims *c, const struct lb_nat_notice *n);
+/*
+ * A flow to <backend> began at <accept_ns>. Returns the earliest time at which its port may have
+ * been claimed, or 0 if the port may have no claim.
+ */
+uint64_t lb_nat_claims_time(const struct lb_nat_claims *c, uint32_t backend, uint64_t accept_ns);
 
 #endif

@@ -149,7 +149,9 @@ static bool source_give_flow(struct lb_nat_shard *s, uint32_t entry, uint64_t ag
 	}
 	source_move_counts(s, entry);
 	source_note_routes(s, entry);
-	lb_graft_conntrack_inherit(s->flows->grafts, entry);
+	lb_graft_conntrack_inherit(
+		s->flows->grafts, entry,
+		lb_nat_claims_time(&s->flows->claims, side->backend, g->accept_ns));
 	g->due_ns = 0;
 	return true;
 }

@@ -6,6 +6,10 @@
  * (nf_nat_used_tuple()). It never uses a client's address, so a transparent connection has an entry
  * only while the daemon sends a packet. So has a flow that began on the path `nat` of a host
  * without NAT. This file must never remove entries of other connections.
+ *
+ * The port of a flow from the path `nat` has a claim already. To hold it, and to make it a claim
+ * again at the end, takes two of the flow's five requests. So above a modest rate of such flows, a
+ * port is held only when its claim gets old (LB_GRAFT_ON_CLAIM).
  */
 #include "tcp/table/conntrack.h"
 
@@ -15,6 +19,7 @@
 
 #include "host/conntrack.h"
 
+#define SECOND_NS 1000000000ull
 /* A value of lb_grafts.conntrack_s: the flow is over, and the client's entry is ended. */
 #define OVER UINT32_MAX
 /*
@@ -24,12 +29,25 @@
 #define BACKEND_HOLD_S 3600u
 #define CLIENT_HOLD_S  (2 * LB_CONNTRACK_RENEW_S)
 
-_Static_assert(LB_CONNTRACK_CLAIM_S * 1000000000ull > LB_NAT_CLAIM_NS + 10000000000ull,
+_Static_assert(LB_CONNTRACK_CLAIM_S *SECOND_NS > LB_NAT_CLAIM_NS + 10 * SECOND_NS,
 	       "a claim lasts until the daemon holds the entry of the last flow that used it");
 
 static bool conntrack_is_unclaimed(const struct lb_graft *g)
 {
 	return LB_GRAFT_READ(g->leg[LB_LEG_BACKEND].flags) & LB_GRAFT_UNCLAIMED;
+}
+
+static bool conntrack_is_on_claim(const struct lb_graft *g)
+{
+	return LB_GRAFT_READ(g->leg[LB_LEG_CLIENT].flags) & LB_GRAFT_BEGAN_AS_NAT &&
+	       LB_GRAFT_READ(g->leg[LB_LEG_BACKEND].flags) & LB_GRAFT_ON_CLAIM;
+}
+
+static void conntrack_leave_claim(struct lb_graft *g)
+{
+	if (conntrack_is_on_claim(g))
+		__atomic_fetch_and(&g->leg[LB_LEG_BACKEND].flags, ~(uint32_t)LB_GRAFT_ON_CLAIM,
+				   __ATOMIC_RELAXED);
 }
 
 /* Whether leg <i> has an entry only while the daemon sends a packet. */
@@ -125,26 +143,44 @@ void lb_graft_conntrack_begin(const struct lb_graft *g)
 	}
 }
 
-bool lb_graft_conntrack_needs_ports(const struct lb_grafts *grafts, uint32_t ifindex)
+static bool conntrack_spares_ports(const struct lb_grafts *grafts)
 {
-	return !__atomic_load_n(&grafts->spares_ports, __ATOMIC_SEQ_CST) || !ifindex ||
-	       lb_conntrack_sees_bridge(ifindex);
+	return __atomic_load_n(&grafts->spares_ports, __ATOMIC_SEQ_CST);
 }
 
-void lb_graft_conntrack_inherit(struct lb_grafts *grafts, uint32_t entry)
+static bool conntrack_sees_backend(uint32_t ifindex)
+{
+	return !ifindex || lb_conntrack_sees_bridge(ifindex);
+}
+
+bool lb_graft_conntrack_needs_ports(const struct lb_grafts *grafts, uint32_t ifindex)
+{
+	return !conntrack_spares_ports(grafts) || conntrack_sees_backend(ifindex);
+}
+
+void lb_graft_conntrack_inherit(struct lb_grafts *grafts, uint32_t entry, uint64_t claimed_ns)
 {
 	struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
+	uint32_t *flags = &g->leg[LB_LEG_BACKEND].flags;
 
 	grafts->conntrack_s[entry] = 0;
-	if (!lb_graft_conntrack_needs_ports(grafts, g->leg[LB_LEG_CLIENT].ifindex))
-		__atomic_fetch_or(&g->leg[LB_LEG_BACKEND].flags, LB_GRAFT_UNCLAIMED,
-				  __ATOMIC_RELAXED);
+	/* Packets that pass conntrack would change the claim and its time. */
+	if (conntrack_sees_backend(g->leg[LB_LEG_CLIENT].ifindex))
+		return;
+	if (conntrack_spares_ports(grafts)) {
+		__atomic_fetch_or(flags, LB_GRAFT_UNCLAIMED, __ATOMIC_RELAXED);
+	} else if (claimed_ns && !conntrack_is_left_out(g, LB_LEG_BACKEND)) {
+		lb_grafts_owner(grafts, entry)->claim_s =
+			(uint32_t)((claimed_ns + LB_NAT_CLAIM_NS) / SECOND_NS);
+		__atomic_fetch_or(flags, LB_GRAFT_ON_CLAIM, __ATOMIC_RELAXED);
+	}
 }
 
 void lb_graft_conntrack_adopt(struct lb_graft *g)
 {
 	__atomic_fetch_and(&g->leg[LB_LEG_BACKEND].flags, ~(uint32_t)LB_GRAFT_UNCLAIMED,
 			   __ATOMIC_RELAXED);
+	conntrack_leave_claim(g);
 }
 
 /* Makes the entries due if NAT has begun, or the backend's route has moved to a bridge. */
@@ -181,33 +217,70 @@ bool lb_graft_conntrack_expect(const struct lb_graft *g, unsigned int leg)
 		return false;
 	if (held && lb_conntrack_is_used() && !lb_conntrack_is_crowded()) {
 		conntrack_hold(g, leg);
-		return false;
+		return leg == LB_LEG_BACKEND && conntrack_is_on_claim(g);
 	}
 	lb_graft_tuple(g, leg, &tuple);
 	lb_conntrack_expect(&tuple, leg == LB_LEG_BACKEND);
 	return true;
 }
 
+void lb_graft_conntrack_sent(const struct lb_graft *g, unsigned int leg)
+{
+	struct lb_tuple tuple;
+
+	lb_graft_tuple(g, leg, &tuple);
+	if (leg == LB_LEG_BACKEND && conntrack_is_on_claim(g))
+		lb_conntrack_retire(&tuple, 1);
+	else
+		lb_conntrack_forget(&tuple);
+}
+
+/* Whether the flow's port is left to its claim for now. Otherwise it is to be held from now on. */
+static bool conntrack_stays_on_claim(struct lb_grafts *grafts, uint32_t entry, uint32_t now_s,
+				     struct lb_graft_holds *holds)
+{
+	struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
+
+	if (!conntrack_is_on_claim(g))
+		return false;
+	if (now_s < lb_grafts_owner(grafts, entry)->claim_s && !lb_conntrack_is_crowded()) {
+		if (!holds->early)
+			return true;
+		holds->early--;
+	}
+	conntrack_leave_claim(g);
+	return false;
+}
+
+void lb_graft_conntrack_hand_over(struct lb_graft *g, struct lb_graft_holds *holds)
+{
+	if (!conntrack_is_on_claim(g) || lb_graft_is_over(g) || !lb_conntrack_is_used() ||
+	    lb_conntrack_is_crowded())
+		return;
+	conntrack_leave_claim(g);
+	conntrack_hold_later(g, LB_LEG_BACKEND, holds);
+}
+
 bool lb_graft_conntrack_renew(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns,
 			      struct lb_graft_holds *holds)
 {
 	struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
-	uint32_t now_s = (uint32_t)(now_ns / 1000000000ull) + 1,
-		 *conntrack_s = &grafts->conntrack_s[entry];
-	bool crowded;
+	uint32_t now_s = (uint32_t)(now_ns / SECOND_NS), *conntrack_s = &grafts->conntrack_s[entry];
+	bool crowded, on_claim;
 
 	conntrack_follow_host(grafts, entry);
 	/* A flow that was over goes on when its reset or FIN turns out to be forged. */
-	if (*conntrack_s == OVER ? lb_graft_is_over(g)
-				 : *conntrack_s && now_s - *conntrack_s < LB_CONNTRACK_RENEW_S)
+	if (*conntrack_s == OVER ? lb_graft_is_over(g) : now_s < *conntrack_s)
 		return false;
 	if (!lb_conntrack_is_used()) {
+		conntrack_leave_claim(g);
 		*conntrack_s = 0;
 		return false;
 	}
 	crowded = lb_conntrack_is_crowded();
+	on_claim = conntrack_stays_on_claim(grafts, entry, now_s, holds);
 	for (unsigned int i = 0; i < 2; i++) {
-		if (!conntrack_is_held(g, i))
+		if (!conntrack_is_held(g, i) || (i == LB_LEG_BACKEND && on_claim))
 			continue;
 		if (crowded)
 			conntrack_hold(g, i); /* deletes the entry */
@@ -216,7 +289,8 @@ bool lb_graft_conntrack_renew(struct lb_grafts *grafts, uint32_t entry, uint64_t
 	}
 	if (conntrack_ends_at_once(g))
 		__atomic_fetch_or(&g->leg[LB_LEG_CLIENT].flags, LB_GRAFT_TRACKED, __ATOMIC_SEQ_CST);
-	*conntrack_s = now_s;
+	*conntrack_s =
+		on_claim ? lb_grafts_owner(grafts, entry)->claim_s : now_s + LB_CONNTRACK_RENEW_S;
 	return true;
 }
 
@@ -243,7 +317,7 @@ static bool conntrack_end_one(struct lb_grafts *grafts, uint32_t entry, struct l
 	if (grafts->conntrack_s[entry] != OVER && !g->end_reason)
 		conntrack_close_client(g);
 	grafts->conntrack_s[entry] = 0;
-	if (!conntrack_is_held(g, LB_LEG_BACKEND))
+	if (!conntrack_is_held(g, LB_LEG_BACKEND) || (conntrack_is_on_claim(g) && !g->end_reason))
 		return false;
 	lb_graft_tuple(g, LB_LEG_BACKEND, tuple);
 	/* The program of the path `nat` may rely on a claim of this port. */

@@ -16,6 +16,7 @@
 struct lb_graft_holds {
 	struct lb_conntrack_hold all[LB_CONNTRACK_BATCH];
 	size_t count;
+	uint32_t early; /* how many more ports may be held although their claims still last */
 };
 
 /*
@@ -28,23 +29,29 @@ void lb_graft_conntrack_begin(const struct lb_graft *g);
  * conntrack sees the backend's packets: on this host (0), or at a bridge with br_netfilter.
  */
 bool lb_graft_conntrack_needs_ports(const struct lb_grafts *grafts, uint32_t ifindex);
-/* To be called when the flow has come from the path `nat`. */
-void lb_graft_conntrack_inherit(struct lb_grafts *grafts, uint32_t entry);
+/*
+ * To be called when the flow has come from the path `nat`. Its port was claimed at <claimed_ns> or
+ * later; 0: that is not certain.
+ */
+void lb_graft_conntrack_inherit(struct lb_grafts *grafts, uint32_t entry, uint64_t claimed_ns);
 /* To be called when the flow has come from another daemon, which may have held its entries. */
 void lb_graft_conntrack_adopt(struct lb_graft *g);
 /* To be called when our sockets are closed. */
 void lb_graft_conntrack_leave(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns);
 /*
  * Makes sure that conntrack knows leg <leg>'s connection, because we are about to send a packet of
- * our own there. True: the entry is not to stay, and the caller calls lb_conntrack_forget().
+ * our own there. True: the entry is not to stay, and the caller calls the next function.
  */
 bool lb_graft_conntrack_expect(const struct lb_graft *g, unsigned int leg);
+void lb_graft_conntrack_sent(const struct lb_graft *g, unsigned int leg);
 /*
  * Renews the held entries of a flow without a session. To be called now and then. True when they
  * were due. They may wait in <holds>, so flush that before anything else is done about the flow.
  */
 bool lb_graft_conntrack_renew(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns,
 			      struct lb_graft_holds *holds);
+/* Holds the flow's port if it has only a claim, because the next daemon may come much later. */
+void lb_graft_conntrack_hand_over(struct lb_graft *g, struct lb_graft_holds *holds);
 void lb_graft_conntrack_flush(struct lb_graft_holds *holds);
 /*
  * To be called when both peers have closed or one has reset. Once <closed> is flushed, the firewall

@@ -43,6 +43,7 @@ struct lb_graft_owner {
 	bool astray;       /* its route has long been one that it cannot follow */
 	uint32_t astray_s; /* when that will be so, see lb_graft_is_astray(); 0: not ahead */
 	uint32_t asked; /* the last change of routes that the flow table has handled; 0: none yet */
+	uint32_t claim_s; /* with LB_GRAFT_ON_CLAIM: when the port has to be held */
 };
 
 struct lb_graft_slots {
@@ -60,7 +61,7 @@ struct lb_grafts {
 	struct lb_graft_slots **slots;
 	pthread_mutex_t slots_lock;
 	char **snis;           /* by entry: see lb_grafts_keep_sni() */
-	uint32_t *conntrack_s; /* by entry: when conntrack was last updated; 0: never */
+	uint32_t *conntrack_s; /* by entry: when conntrack has to be updated; 0: now */
 	struct lb_graft_config config;
 	pthread_mutex_t lock;
 	uint32_t *free; /* stack of entry numbers, under <lock> */

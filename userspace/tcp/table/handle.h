@@ -27,6 +27,7 @@ struct lb_flow_table {
 	struct lb_scope scopes[LB_FLOW_CHANGES_KEPT]; /* peers that each change concerns */
 	uint32_t hurry; /* entries that the sweep has yet to visit without a pause */
 	uint64_t hurried_ns;
+	uint32_t early_holds; /* lb_graft_holds.early for the rest of this round of the sweep */
 	struct lb_flow_checks checks;
 	struct lb_timer filters_later; /* armed: filters have changed since the last trials began */
 	uint64_t filters_ns;           /* when trials last began because of such a change */

@@ -24,6 +24,8 @@
 #define SLICE            256u
 #define PRICE_OF_ASKING  8u
 #define PRICE_OF_HOLDING 1u
+/* So many ports in each round are held at once, although their claims would last for a while. */
+#define EARLY_HOLDS 256u
 /* Age at which a flow that the kernel's program began (lb/nat.h) comes to this table. */
 #define NAT_AGE_NS 1000000000ull
 /*
@@ -258,17 +260,20 @@ static void sweep_on_timer(struct lb_timer *t)
 {
 	struct lb_flow_table *ft = lb_container_of(t, struct lb_flow_table, sweep);
 	uint32_t entries = sweep_count_entries(ft), spent = 0;
-	struct lb_graft_holds holds = {.count = 0};
+	struct lb_graft_holds holds = {.early = ft->early_holds};
 	uint64_t passed_ms;
 
 	if (!ft->left)
 		sweep_begin_part(ft, entries);
 	for (; ft->left && spent < SLICE; ft->left--) {
+		if (!ft->at)
+			holds.early = EARLY_HOLDS;
 		spent += sweep_visit(ft, lb_shard_entry(ft->opts.shard, ft->at), &holds);
 		ft->at = ft->at + 1 < entries ? ft->at + 1 : 0;
 		ft->hurry -= !!ft->hurry;
 	}
 	lb_graft_conntrack_flush(&holds);
+	ft->early_holds = holds.early;
 	passed_ms = MIN((table_now_ns(ft) - ft->part_ns) / 1000000, SWEEP_MS / SWEEP_PARTS - 1);
 	lb_timer_start(ft->loop, t, ft->hurry || ft->left ? 1 : SWEEP_MS / SWEEP_PARTS - passed_ms);
 }

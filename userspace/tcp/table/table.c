@@ -17,6 +17,7 @@
 #include "base/cleanup.h"
 #include "base/hash.h"
 #include "tcp/table/away.h"
+#include "tcp/table/conntrack.h"
 #include "tcp/table/events.h"
 #include "tcp/table/handle.h"
 #include "tcp/table/limits.h"
@@ -82,7 +83,8 @@ static int table_watch(struct lb_flow_table *ft)
 
 /* --- from one daemon to the next -------------------------------------------------------------- */
 
-static void table_hand_over_entry(struct lb_flow_table *ft, uint32_t entry)
+static void table_hand_over_entry(struct lb_flow_table *ft, uint32_t entry,
+				  struct lb_graft_holds *holds)
 {
 	struct lb_graft_owner *owner = table_owner_of(ft, entry);
 	struct lb_flow_away flow = {};
@@ -91,6 +93,7 @@ static void table_hand_over_entry(struct lb_flow_table *ft, uint32_t entry)
 	flow.failed_tries = LB_TAKE_PTR(owner->failed_tries);
 	flow.sni = lb_grafts_take_sni(ft->grafts, entry);
 	if (table_is_kept(ft, entry)) {
+		lb_graft_conntrack_hand_over(table_entry_of(ft, entry), holds);
 		lb_flow_table_count_bytes(ft, entry);
 		lb_account_open(ft->opts.account, owner->rule, -1);
 		flow.slots = lb_flow_table_leave_away(ft, entry);
@@ -100,14 +103,17 @@ static void table_hand_over_entry(struct lb_flow_table *ft, uint32_t entry)
 
 void lb_flow_table_hand_over(struct lb_flow_table *ft)
 {
+	struct lb_graft_holds holds = {.count = 0};
+
 	table_unwatch(ft);
 	table_for_each (i, ft) {
 		const struct lb_graft_owner *owner = table_owner_of(ft, i);
 
 		/* A flow that lingers is not counted any more, but still has its port. */
 		if (owner->counted || owner->ports)
-			table_hand_over_entry(ft, i);
+			table_hand_over_entry(ft, i, &holds);
 	}
+	lb_graft_conntrack_flush(&holds);
 	if (table_is_first(ft))
 		lb_flows_away_watch(ft->grafts->away);
 	ft->ended_count = 0;

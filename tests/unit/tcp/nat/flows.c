@@ -16,6 +16,7 @@
 
 #include "base/clock.h"
 #include "base/hash.h"
+#include "tcp/table/check/keepalive.h"
 #include "unit/tcp/table/table.h"
 
 static struct lb_nat_backends *backends;
@@ -721,6 +722,88 @@ static void conntrack_hears_of_many_flows_at_a_time(void **state)
 			    !(fx.table[i].leg[0].flags & LB_GRAFT_TRACKED));
 }
 
+/* The sweep holds EARLY ports in a second before their claims get old. */
+#define EARLY 256u
+#define MANY  (EARLY + 20)
+
+/* Makes claims, or spares them, and then begins MANY flows. */
+static void begin_many_flows(bool masquerades)
+{
+	fx.now_ns = lb_clock_ns();
+	begin_with_ports(10000, 1)->source[0].ifindex = 2;
+	lb_nat_flows_note_masquerading(flows, masquerades);
+	notice(LB_NAT_NOTICE_FEW_PORTS);
+	fx.now_ns = MAX(fx.now_ns, lb_clock_ns()) + 1;
+	for (uint32_t i = 0; i < MANY; i++)
+		remote_flow_of(i);
+}
+
+static void close_and_linger(uint32_t pair)
+{
+	close_both_ways(&fx.table[pair]);
+	tell(pair);
+	advance(1100);
+}
+
+static void many_young_flows_keep_their_claims_until_these_get_old(void **state)
+{
+	uint64_t claimed_ns;
+
+	begin_many_flows(true);
+	claimed_ns = nat.leases[0].claimed_ns;
+	advance(3000);
+	assert_int_equal(fx.held, MANY + EARLY);
+	close_and_linger(MANY - 1);
+	assert_true(fx.forgotten == 1 && !fx.retired);
+	close_and_linger(0);
+	assert_true(fx.forgotten == 2 && fx.retired == 1);
+
+	advance((claimed_ns + LB_NAT_CLAIM_NS - fx.now_ns) / 1000000 - 1100);
+	assert_int_equal(fx.held, MANY + EARLY);
+	advance(2300);
+	assert_int_equal(fx.held, MANY + EARLY + 2 * (MANY - 1 - EARLY));
+	assert_int_equal(fx.last_held.sport, htons(20000 + MANY - 2));
+	close_and_linger(MANY - 2);
+	assert_int_equal(fx.retired, 2);
+}
+
+static void ports_are_held_at_once_if_their_claims_were_spared(void **state)
+{
+	begin_many_flows(false);
+	fx.grafts->spares_ports = false;
+	advance(3000);
+	assert_int_equal(fx.held, 2 * MANY);
+}
+
+static void ports_are_held_at_once_if_the_host_has_changed(void **state)
+{
+	begin_many_flows(true);
+	lb_nat_void_leases(NULL);
+	advance(3000);
+	assert_int_equal(fx.held, 2 * MANY);
+}
+
+static void all_ports_are_held_for_the_next_daemon(void **state)
+{
+	begin_many_flows(true);
+	advance(3000);
+	lb_flow_table_hand_over(fx.flows);
+	assert_int_equal(fx.held, 2 * MANY);
+	lb_flow_table_take_back(fx.flows);
+	close_and_linger(MANY - 1);
+	assert_int_equal(fx.retired, 1);
+}
+
+static void a_packet_of_the_daemon_leaves_a_claim_behind(void **state)
+{
+	begin_many_flows(true);
+	advance(3000);
+	assert_int_equal(lb_graft_probe_peer(&fx.table[MANY - 1], LB_LEG_BACKEND), 0);
+	assert_true(fx.held == MANY + EARLY + 1 && fx.retired == 1 && !fx.forgotten);
+	lb_flow_table_end(fx.flows, MANY - 1, LB_REASON_KILLED);
+	assert_int_equal(fx.retired, 2);
+}
+
 #undef TEST
 static void a_ring_that_never_runs_empty_gets_one_slice_in_each_iteration(void **state)
 {
@@ -801,6 +884,11 @@ int main(void)
 		TEST(without_nat_ports_are_claimed_while_backends_have_old_connections),
 		TEST(routes_are_looked_up_only_after_a_change),
 		TEST(conntrack_hears_of_many_flows_at_a_time),
+		TEST(many_young_flows_keep_their_claims_until_these_get_old),
+		TEST(ports_are_held_at_once_if_their_claims_were_spared),
+		TEST(ports_are_held_at_once_if_the_host_has_changed),
+		TEST(all_ports_are_held_for_the_next_daemon),
+		TEST(a_packet_of_the_daemon_leaves_a_claim_behind),
 		TEST(a_ring_that_never_runs_empty_gets_one_slice_in_each_iteration),
 		TEST(lost_records_get_a_warning_once_a_minute_and_at_the_stop),
 	};

@@ -13,7 +13,6 @@
 
 #include <errno.h>
 
-#include "host/conntrack.h"
 #include "tcp/table/conntrack.h"
 #include "tcp/table/entries.h"
 
@@ -99,14 +98,11 @@ static bool alive_is_our_lack(int err)
 static int alive_send(const struct lb_graft *g, unsigned int leg,
 		      int (*send)(const struct lb_graft *g, unsigned int leg))
 {
-	bool forgotten = lb_graft_conntrack_expect(g, leg);
-	struct lb_tuple tuple;
-	int err;
+	bool temporary = lb_graft_conntrack_expect(g, leg);
+	int err = send(g, leg);
 
-	lb_graft_tuple(g, leg, &tuple);
-	err = send(g, leg);
-	if (forgotten)
-		lb_conntrack_forget(&tuple);
+	if (temporary)
+		lb_graft_conntrack_sent(g, leg);
 	return alive_is_our_lack(err) ? err : 0;
 }
 
