@@ -205,12 +205,15 @@ static long nat_sweep_one(__u32 n, void *ctx)
 	struct nat_sweep *w = ctx;
 	__u32 entry = w->from + n;
 	struct lb_graft *g = graft_of(entry);
-	struct lb_nat_side *s = nat_side_of(entry);
+	struct lb_nat_side *s;
 
-	if (!g || !s)
+	if (!g)
 		return 1;
 	if (g->owner != LB_GRAFT_BY_PROGRAM || g->stage == LB_GRAFT_FREE)
 		return 0;
+	s = nat_side_of(entry);
+	if (!s)
+		return 1;
 	if (lb_graft_has_ended(g)) {
 		if (nat_was_forged(g, s, entry, w->now) || nat_lingers(g, w))
 			return 0;

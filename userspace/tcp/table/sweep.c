@@ -24,6 +24,8 @@
 #define SLICE            256u
 #define PRICE_OF_ASKING  8u
 #define PRICE_OF_HOLDING 1u
+/* An entry is loaded so many visits before its own. */
+#define AHEAD 8u
 /* So many ports in each round are held at once, although their claims would last for a while. */
 #define EARLY_HOLDS 256u
 /* Age at which a flow that the kernel's program began (lb/nat.h) comes to this table. */
@@ -228,6 +230,8 @@ static uint32_t sweep_visit(struct lb_flow_table *ft, uint32_t entry, struct lb_
 
 	if (ft->foreign && ft->foreign[entry])
 		lb_flow_table_check_foreign(ft, entry, false);
+	if (LB_GRAFT_READ(table_entry_of(ft, entry)->stage) == LB_GRAFT_FREE)
+		return 0;
 	/* A new route or IPsec policy holds for young flows too. */
 	table_ask_source(ft, entry, ft->hurry ? 0 : NAT_AGE_NS);
 	if (!table_is_kept(ft, entry) || table_entry_of(ft, entry)->due_ns)
@@ -240,6 +244,26 @@ static uint32_t sweep_visit(struct lb_flow_table *ft, uint32_t entry, struct lb_
 	    lb_graft_conntrack_renew(ft->grafts, entry, table_now_ns(ft), holds))
 		price += PRICE_OF_HOLDING;
 	return price;
+}
+
+/*
+ * Begins to load what the next visits read, because a second has passed since the last ones. The
+ * stage comes first, and tells whether the rest is needed.
+ */
+static void sweep_prefetch(struct lb_flow_table *ft, uint32_t entries)
+{
+	const struct lb_graft *g;
+	uint32_t entry;
+
+	if (ft->at + 2 * AHEAD >= entries)
+		return;
+	entry = lb_shard_entry(ft->opts.shard, ft->at + 2 * AHEAD);
+	__builtin_prefetch(&table_entry_of(ft, entry)->stage);
+	entry = lb_shard_entry(ft->opts.shard, ft->at + AHEAD);
+	g = table_entry_of(ft, entry);
+	if (LB_GRAFT_READ(g->stage) == LB_GRAFT_FULL && !LB_GRAFT_READ(g->due_ns) &&
+	    LB_GRAFT_READ(g->accept_ns) + NAT_AGE_NS <= ft->part_ns)
+		table_prefetch(ft, entry);
 }
 
 static void sweep_begin_part(struct lb_flow_table *ft, uint32_t entries)
@@ -268,6 +292,7 @@ static void sweep_on_timer(struct lb_timer *t)
 	for (; ft->left && spent < SLICE; ft->left--) {
 		if (!ft->at)
 			holds.early = EARLY_HOLDS;
+		sweep_prefetch(ft, entries);
 		spent += sweep_visit(ft, lb_shard_entry(ft->opts.shard, ft->at), &holds);
 		ft->at = ft->at + 1 < entries ? ft->at + 1 : 0;
 		ft->hurry -= !!ft->hurry;
