@@ -217,7 +217,7 @@ bool lb_graft_conntrack_expect(const struct lb_graft *g, unsigned int leg)
 		return false;
 	if (held && lb_conntrack_is_used() && !lb_conntrack_is_crowded()) {
 		conntrack_hold(g, leg);
-		return leg == LB_LEG_BACKEND && conntrack_is_on_claim(g);
+		return leg == LB_LEG_BACKEND ? conntrack_is_on_claim(g) : lb_graft_is_over(g);
 	}
 	lb_graft_tuple(g, leg, &tuple);
 	lb_conntrack_expect(&tuple, leg == LB_LEG_BACKEND);
@@ -231,6 +231,8 @@ void lb_graft_conntrack_sent(const struct lb_graft *g, unsigned int leg)
 	lb_graft_tuple(g, leg, &tuple);
 	if (leg == LB_LEG_BACKEND && conntrack_is_on_claim(g))
 		lb_conntrack_retire(&tuple, 1);
+	else if (leg == LB_LEG_CLIENT && lb_graft_is_over(g))
+		lb_conntrack_close_all(&tuple, 1);
 	else
 		lb_conntrack_forget(&tuple);
 }

@@ -6,6 +6,7 @@
 
 #include <cmocka.h>
 
+#include "tcp/table/check/keepalive.h"
 #include "unit/tcp/table/table.h"
 
 static struct lb_graft *between(uint32_t pair, uint32_t client_if, uint32_t backend_if)
@@ -52,6 +53,22 @@ static void they_are_forgotten_when_the_flow_is_over(void **state)
 	assert_gone(0);
 	assert_int_equal(fx.forgotten, 2);
 	assert_int_equal(fx.last_forgotten.dport, htons(20000));
+}
+
+static void a_probe_after_both_fins_leaves_no_open_entry(void **state)
+{
+	struct lb_graft *g;
+
+	fx.conntrack_used = true;
+	start();
+	g = between(0, 2, 3);
+	advance(1500);
+	assert_int_equal(lb_graft_probe_peer(g, LB_LEG_CLIENT), 0);
+	assert_true(fx.held == 3 && !fx.forgotten);
+	g->leg[0].flags = g->leg[1].flags = LB_GRAFT_FIN;
+	tell(0);
+	assert_int_equal(lb_graft_probe_peer(g, LB_LEG_CLIENT), 0);
+	assert_true(fx.held == 4 && fx.forgotten == 2);
 }
 
 static void a_port_of_the_path_nat_stays_claimed(void **state)
@@ -117,6 +134,8 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test_setup_teardown(both_entries_are_held_and_renewed, setup, teardown),
 		cmocka_unit_test_setup_teardown(they_are_forgotten_when_the_flow_is_over, setup,
+						teardown),
+		cmocka_unit_test_setup_teardown(a_probe_after_both_fins_leaves_no_open_entry, setup,
 						teardown),
 		cmocka_unit_test_setup_teardown(a_port_of_the_path_nat_stays_claimed, setup,
 						teardown),

@@ -134,7 +134,8 @@ static void check_on_step(struct lb_timer *t)
 	struct lb_flow_checks *c = lb_container_of(t, struct lb_flow_checks, compare_step);
 	enum lb_graft_compare_result result;
 
-	if (lb_flow_table_next(c->table, c->compared, c->compared + 1) != c->compared) {
+	if (lb_flow_table_next(c->table, c->compared, c->compared + 1) != c->compared ||
+	    lb_graft_is_over(check_entry(c, c->compared))) {
 		c->compare.g = NULL;
 		return;
 	}
