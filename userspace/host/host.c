@@ -51,6 +51,9 @@ struct lb_changes lb_host_follow(struct lb_host *h)
 
 	if (lb_offloads_follow(h->offloads, h->changes.subjects & LB_CHANGE_LINKS, lb_clock_ms()))
 		lb_changes_add(&h->changes, LB_CHANGE_LINKS, &(struct lb_scope){});
+	if (lb_loopback_follow(&h->loopback, h->changes.subjects & LB_CHANGE_FIREWALL,
+			       lb_clock_ms()))
+		lb_changes_add(&h->changes, LB_CHANGE_LINKS, &(struct lb_scope){});
 	(void)lb_links_follow(h->links);
 	lb_offloads_log(h->offloads, h->links);
 	err = h->changes.subjects & LB_CHANGE_IPSEC ? lb_ipsec_read(&h->ipsec) : 0;
@@ -131,6 +134,7 @@ int lb_host_open(struct lb_host **ret, const struct lb_host_opts *opts)
 	pthread_mutex_init(&h->lock, NULL);
 	pthread_mutex_init(&h->gateways.lock, NULL);
 	pthread_mutex_init(&h->ipsec.lock, NULL);
+	pthread_mutex_init(&h->loopback.lock, NULL);
 	lb_list_init(&h->subscribers);
 	/* The watch comes first, so that a change while the host is being read is noticed. */
 	r = lb_host_watch_add(&h->reader);
@@ -144,6 +148,8 @@ int lb_host_open(struct lb_host **ret, const struct lb_host_opts *opts)
 		r = lb_ipsec_read(&h->ipsec);
 	if (r)
 		lb_host_close(&h, true);
+	else
+		(void)lb_loopback_follow(&h->loopback, true, lb_clock_ms());
 	*ret = h;
 	return r;
 }
@@ -160,6 +166,7 @@ void lb_host_close(struct lb_host **ph, bool keep)
 	lb_netlink_close(&h->route_socket);
 	lb_host_watch_remove(&h->reader);
 	free(h->ipsec.policies);
+	pthread_mutex_destroy(&h->loopback.lock);
 	pthread_mutex_destroy(&h->ipsec.lock);
 	pthread_mutex_destroy(&h->gateways.lock);
 	pthread_mutex_destroy(&h->lock);

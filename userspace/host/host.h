@@ -13,6 +13,7 @@
 #include "host/gateways.h"
 #include "host/ipsec.h"
 #include "host/links.h"
+#include "host/loopback.h"
 #include "host/offloads.h"
 #include "host/watch.h"
 #include "loop/loop.h"
@@ -35,6 +36,7 @@ struct lb_host {
 	struct lb_offloads *offloads;
 	struct lb_gateways gateways;
 	struct lb_ipsec ipsec;
+	struct lb_loopback loopback;
 	pthread_mutex_t lock; /* protects <route_socket> */
 	struct mnl_socket *route_socket;
 	pthread_mutex_t subscribers_lock;
@@ -48,9 +50,9 @@ int lb_host_open(struct lb_host **ret, const struct lb_host_opts *opts);
 void lb_host_close(struct lb_host **h, bool keep);
 
 /*
- * After lb_host_watch_read(): brings interfaces, gateways and IPsec policies up to date, and then
- * wakes the subscribers. Of neighbours, only gateways that fail or come back count as a change.
- * Call it at least once a second.
+ * After lb_host_watch_read(): brings interfaces, gateways, IPsec policies and <loopback> up to
+ * date, and then wakes the subscribers. Of neighbours, only gateways that fail or come back count
+ * as a change. Call it at least once a second.
  */
 struct lb_changes lb_host_follow(struct lb_host *h);
 

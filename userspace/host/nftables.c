@@ -25,16 +25,41 @@ bool lb_nftables_is_loaded(void)
 }
 
 /* 0, also in a kernel without nf_tables, or -errno. */
+static int nftables_send(const struct nlmsghdr *n, mnl_cb_t fn, void *arg)
+{
+	int err =
+		lb_nftables_is_loaded() ? lb_netlink_dump(NETLINK_NETFILTER, n, fn, NULL, arg) : 0;
+
+	return err == -EPROTONOSUPPORT || err == -EINVAL ? 0 : err;
+}
+
+static struct nlmsghdr *nftables_request(void *buf, uint16_t type, uint16_t flags, uint8_t family)
+{
+	struct nlmsghdr *n = lb_netlink_request(buf, NFNL_SUBSYS_NFTABLES << 8 | type, flags);
+	struct nfgenmsg *m = mnl_nlmsg_put_extra_header(n, sizeof(*m));
+
+	m->nfgen_family = family;
+	return n;
+}
+
 static int nftables_ask(uint16_t type, uint16_t flags, uint8_t family, mnl_cb_t fn, void *arg)
 {
 	LB_NETLINK_REQUEST buf[64];
-	struct nlmsghdr *n = lb_netlink_request(buf, NFNL_SUBSYS_NFTABLES << 8 | type, flags);
-	struct nfgenmsg *m = mnl_nlmsg_put_extra_header(n, sizeof(*m));
-	int err;
 
-	m->nfgen_family = family;
-	err = lb_nftables_is_loaded() ? lb_netlink_dump(NETLINK_NETFILTER, n, fn, NULL, arg) : 0;
-	return err == -EPROTONOSUPPORT || err == -EINVAL ? 0 : err;
+	return nftables_send(nftables_request(buf, type, flags, family), fn, arg);
+}
+
+int lb_nftables_dump_in(uint16_t type, uint8_t family, const char *table, const char *name,
+			mnl_cb_t fn, void *arg)
+{
+	LB_NETLINK_REQUEST buf[64 + 2 * NFT_NAME_MAXLEN] = {0};
+	struct nlmsghdr *n = nftables_request(buf, type, NLM_F_DUMP, family);
+
+	/* NFTA_SET_ELEM_LIST_TABLE and NFTA_SET_ELEM_LIST_SET have the same numbers. */
+	if (!mnl_attr_put_strz_check(n, sizeof(buf), NFTA_RULE_TABLE, table) ||
+	    !mnl_attr_put_strz_check(n, sizeof(buf), NFTA_RULE_CHAIN, name))
+		return -ENAMETOOLONG;
+	return nftables_send(n, fn, arg);
 }
 
 int lb_nftables_dump(uint16_t type, mnl_cb_t fn, void *arg)

@@ -14,6 +14,9 @@ int lb_nftables_generation(uint32_t *ret);
 struct nlmsghdr;
 /* Hands all objects of a kind, like NFT_MSG_GETRULE, to <fn>, some perhaps twice. 0 or -errno. */
 int lb_nftables_dump(uint16_t type, int (*fn)(const struct nlmsghdr *n, void *arg), void *arg);
+/* The same for the rules of one chain, or the elements of one set (NFT_MSG_GETSETELEM). */
+int lb_nftables_dump_in(uint16_t type, uint8_t family, const char *table, const char *name,
+			int (*fn)(const struct nlmsghdr *n, void *arg), void *arg);
 
 /* A chain at one interface, or at all whose names begin alike. */
 struct lb_nftables_hook {

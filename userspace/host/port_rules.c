@@ -19,8 +19,8 @@
 #include <linux/netfilter/xt_tcpudp.h>
 
 #include "base/hash.h"
-#include "host/netlink_ask.h"
 #include "host/nftables.h"
+#include "host/nftables_message.h"
 
 /* Expressions and matches of iptables that see no port, unless another one has loaded it. */
 #define BLIND_EXPRESSIONS                                                                         \
@@ -45,51 +45,13 @@ struct scan {
 	uint32_t min, max; /* the ports that those let pass */
 };
 
-/* --- attributes, each of which may be missing ------------------------------------------------- */
-
-static const struct nlattr *scan_top(const struct nlmsghdr *n, uint16_t type)
-{
-	return lb_netlink_attribute(n, sizeof(struct nfgenmsg), type);
-}
-
-/* A big-endian number of up to four bytes; UINT32_MAX: there is none. */
-static uint32_t scan_number(const struct nlattr *a, uint16_t type)
-{
-	const struct nlattr *value = lb_netlink_inside(a, type);
-	uint32_t number = value ? 0 : UINT32_MAX;
-
-	for (size_t i = 0; value && i < mnl_attr_get_payload_len(value); i++)
-		number = number << 8 | ((const uint8_t *)mnl_attr_get_payload(value))[i];
-	return number;
-}
-
-static const char *scan_text(const struct nlattr *a)
-{
-	return a && !mnl_attr_validate(a, MNL_TYPE_NUL_STRING) ? mnl_attr_get_str(a) : "";
-}
-
-static bool scan_copy(const struct nlattr *a, void *to, size_t size)
-{
-	return a && mnl_attr_get_payload_len(a) >= size &&
-	       memcpy(to, mnl_attr_get_payload(a), size);
-}
-
-/* <words> begins and ends with a space. */
-static bool scan_is_among(const char *word, const char *words)
-{
-	for (const char *at = words; *word && (at = strstr(at + 1, word));)
-		if (at[-1] == ' ' && at[strlen(word)] == ' ')
-			return true;
-	return false;
-}
-
 /* --- chains ----------------------------------------------------------------------------------- */
 
 static void scan_enter_table(struct scan *s, const struct nlmsghdr *n, uint16_t type)
 {
 	const struct nfgenmsg *m = mnl_nlmsg_get_payload(n);
 
-	s->table = (uint64_t)lb_hash_name(scan_text(scan_top(n, type))) << 32 | m->nfgen_family;
+	s->table = (uint64_t)lb_hash_name(lb_nft_text(lb_nft_top(n, type))) << 32 | m->nfgen_family;
 }
 
 /* The name "" stands for all chains of the table that have no hook. */
@@ -116,14 +78,14 @@ static bool scan_passes(const struct scan *s, uint8_t family, uint32_t hook)
 
 static int scan_on_chain(const struct nlmsghdr *n, void *arg)
 {
-	const struct nlattr *hook = scan_top(n, NFTA_CHAIN_HOOK);
+	const struct nlattr *hook = lb_nft_top(n, NFTA_CHAIN_HOOK);
 	const struct nfgenmsg *m = mnl_nlmsg_get_payload(n);
 	struct scan *s = arg;
 
 	scan_enter_table(s, n, NFTA_CHAIN_TABLE);
-	if (hook ? scan_passes(s, m->nfgen_family, scan_number(hook, NFTA_HOOK_HOOKNUM))
+	if (hook ? scan_passes(s, m->nfgen_family, lb_nft_number(hook, NFTA_HOOK_HOOKNUM))
 		 : lb_port_set_has(&s->reached, scan_chain(s, "")))
-		scan_reach(s, scan_text(scan_top(n, NFTA_CHAIN_NAME)));
+		scan_reach(s, lb_nft_text(lb_nft_top(n, NFTA_CHAIN_NAME)));
 	return MNL_CB_OK;
 }
 
@@ -155,16 +117,17 @@ static bool scan_compare(struct scan *s, const char *name, const struct nlattr *
 	uint32_t op, port;
 
 	if (!strcmp(name, "range")) {
-		scan_split(
-			s,
-			scan_number(lb_netlink_inside(data, NFTA_RANGE_FROM_DATA), NFTA_DATA_VALUE),
-			scan_number(lb_netlink_inside(data, NFTA_RANGE_TO_DATA), NFTA_DATA_VALUE));
+		scan_split(s,
+			   lb_nft_number(lb_netlink_inside(data, NFTA_RANGE_FROM_DATA),
+					 NFTA_DATA_VALUE),
+			   lb_nft_number(lb_netlink_inside(data, NFTA_RANGE_TO_DATA),
+					 NFTA_DATA_VALUE));
 		return true;
 	}
 	if (strcmp(name, "cmp") != 0)
 		return false;
-	op = scan_number(data, NFTA_CMP_OP);
-	port = scan_number(lb_netlink_inside(data, NFTA_CMP_DATA), NFTA_DATA_VALUE);
+	op = lb_nft_number(data, NFTA_CMP_OP);
+	port = lb_nft_number(lb_netlink_inside(data, NFTA_CMP_DATA), NFTA_DATA_VALUE);
 	if (op == NFT_CMP_EQ || op == NFT_CMP_NEQ)
 		scan_split(s, port, port);
 	else if (op == NFT_CMP_GT || op == NFT_CMP_GTE)
@@ -189,9 +152,9 @@ static void scan_end_port(struct scan *s)
 /* Returns false if it may see the port in a way that is not understood, like the next three. */
 static bool scan_payload(struct scan *s, const struct nlattr *data)
 {
-	uint32_t base = scan_number(data, NFTA_PAYLOAD_BASE), at = s->out ? 2 : 0;
-	uint32_t offset = scan_number(data, NFTA_PAYLOAD_OFFSET);
-	uint32_t len = scan_number(data, NFTA_PAYLOAD_LEN);
+	uint32_t base = lb_nft_number(data, NFTA_PAYLOAD_BASE), at = s->out ? 2 : 0;
+	uint32_t offset = lb_nft_number(data, NFTA_PAYLOAD_OFFSET);
+	uint32_t len = lb_nft_number(data, NFTA_PAYLOAD_LEN);
 
 	/* The protocol of IPv4, and the next header of IPv6. */
 	s->protocol =
@@ -206,7 +169,7 @@ static bool scan_multiport(struct scan *s, const struct nlattr *info)
 {
 	struct xt_multiport_v1 m;
 
-	if (!scan_copy(info, &m, sizeof(m)))
+	if (!lb_nft_copy(info, &m, sizeof(m)))
 		return false;
 	if (m.flags == (s->out ? XT_MULTIPORT_SOURCE : XT_MULTIPORT_DESTINATION))
 		return true;
@@ -221,57 +184,53 @@ static bool scan_multiport(struct scan *s, const struct nlattr *info)
 
 static bool scan_match(struct scan *s, const struct nlattr *data)
 {
-	const char *name = scan_text(lb_netlink_inside(data, NFTA_MATCH_NAME));
+	const char *name = lb_nft_text(lb_netlink_inside(data, NFTA_MATCH_NAME));
 	const struct nlattr *info = lb_netlink_inside(data, NFTA_MATCH_INFO);
 	struct xt_conntrack_mtinfo1 ct;
 	struct xt_tcp tcp;
 
-	if (!strcmp(name, "tcp") && scan_copy(info, &tcp, sizeof(tcp))) {
+	if (!strcmp(name, "tcp") && lb_nft_copy(info, &tcp, sizeof(tcp))) {
 		const uint16_t *ports = s->out ? tcp.dpts : tcp.spts;
 
 		scan_split(s, ports[0], ports[1]);
 		return true;
 	}
-	if (!strcmp(name, "conntrack") && scan_copy(info, &ct, sizeof(ct)))
+	if (!strcmp(name, "conntrack") && lb_nft_copy(info, &ct, sizeof(ct)))
 		return !(ct.match_flags & (XT_CONNTRACK_ORIGDST_PORT | XT_CONNTRACK_REPLSRC_PORT));
-	return strcmp(name, "multiport") ? scan_is_among(name, BLIND_MATCHES)
+	return strcmp(name, "multiport") ? lb_nft_is_among(name, BLIND_MATCHES)
 					 : scan_multiport(s, info);
 }
 
 static bool scan_other(struct scan *s, const char *name, const struct nlattr *data)
 {
-	const struct nlattr *chain;
-
 	if (!strcmp(name, "payload"))
 		return scan_payload(s, data);
 	if (!strcmp(name, "match"))
 		return scan_match(s, data);
 	if (!strcmp(name, "ct"))
-		return scan_number(data, NFTA_CT_KEY) != NFT_CT_PROTO_SRC &&
-		       scan_number(data, NFTA_CT_KEY) != NFT_CT_PROTO_DST;
+		return lb_nft_number(data, NFTA_CT_KEY) != NFT_CT_PROTO_SRC &&
+		       lb_nft_number(data, NFTA_CT_KEY) != NFT_CT_PROTO_DST;
 	if (!strcmp(name, "target")) {
-		name = scan_text(lb_netlink_inside(data, NFTA_TARGET_NAME));
-		s->found->masquerades |= s->out && scan_is_among(name, " MASQUERADE SNAT NETMAP ");
-		return !scan_is_among(name, " NFQUEUE HMARK ");
+		name = lb_nft_text(lb_netlink_inside(data, NFTA_TARGET_NAME));
+		s->found->masquerades |=
+			s->out && lb_nft_is_among(name, " MASQUERADE SNAT NETMAP ");
+		return !lb_nft_is_among(name, " NFQUEUE HMARK ");
 	}
 	if (!strcmp(name, "meta")) {
-		s->protocol = scan_number(data, NFTA_META_KEY) == NFT_META_L4PROTO;
+		s->protocol = lb_nft_number(data, NFTA_META_KEY) == NFT_META_L4PROTO;
 	} else if (!strcmp(name, "masq") || !strcmp(name, "nat")) {
 		s->found->masquerades |=
-			s->out &&
-			(!strcmp(name, "masq") || scan_number(data, NFTA_NAT_TYPE) == NFT_NAT_SNAT);
+			s->out && (!strcmp(name, "masq") ||
+				   lb_nft_number(data, NFTA_NAT_TYPE) == NFT_NAT_SNAT);
 	} else if (!strcmp(name, "immediate")) {
-		chain = lb_netlink_inside(
-			lb_netlink_inside(lb_netlink_inside(data, NFTA_IMMEDIATE_DATA),
-					  NFTA_DATA_VERDICT),
-			NFTA_VERDICT_CHAIN);
-		if (chain)
-			scan_reach(s, scan_text(chain));
+		name = lb_nft_jump(data, NFTA_IMMEDIATE_DATA);
+		if (*name)
+			scan_reach(s, name);
 	} else if (!strcmp(name, "lookup")) {
-		if (scan_number(data, NFTA_LOOKUP_DREG) == NFT_REG_VERDICT)
+		if (lb_nft_number(data, NFTA_LOOKUP_DREG) == NFT_REG_VERDICT)
 			scan_reach(s, "");
 	} else {
-		return scan_is_among(name, BLIND_EXPRESSIONS);
+		return lb_nft_is_among(name, BLIND_EXPRESSIONS);
 	}
 	return true;
 }
@@ -283,9 +242,9 @@ static void scan_expression(struct scan *s, const char *name, const struct nlatt
 		return;
 	}
 	scan_end_port(s);
-	if (s->protocol && !strcmp(name, "cmp") && scan_number(data, NFTA_CMP_OP) == NFT_CMP_EQ)
-		s->applies = scan_number(lb_netlink_inside(data, NFTA_CMP_DATA), NFTA_DATA_VALUE) ==
-			     IPPROTO_TCP;
+	if (s->protocol && !strcmp(name, "cmp") && lb_nft_number(data, NFTA_CMP_OP) == NFT_CMP_EQ)
+		s->applies = lb_nft_number(lb_netlink_inside(data, NFTA_CMP_DATA),
+					   NFTA_DATA_VALUE) == IPPROTO_TCP;
 	s->protocol = false;
 	if (!scan_other(s, name, data))
 		scan_give_up(s);
@@ -293,19 +252,19 @@ static void scan_expression(struct scan *s, const char *name, const struct nlatt
 
 static int scan_on_rule(const struct nlmsghdr *n, void *arg)
 {
-	const struct nlattr *all = scan_top(n, NFTA_RULE_EXPRESSIONS), *e;
+	const struct nlattr *all = lb_nft_top(n, NFTA_RULE_EXPRESSIONS), *e;
 	struct scan *s = arg;
 
 	scan_enter_table(s, n, NFTA_RULE_TABLE);
 	s->applies = lb_port_set_has(&s->reached,
-				     scan_chain(s, scan_text(scan_top(n, NFTA_RULE_CHAIN))));
+				     scan_chain(s, lb_nft_text(lb_nft_top(n, NFTA_RULE_CHAIN))));
 	s->protocol = false;
 	if (!all)
 		return MNL_CB_OK;
 	mnl_attr_for_each_nested(e, all)
 	{
 		if (s->applies)
-			scan_expression(s, scan_text(lb_netlink_inside(e, NFTA_EXPR_NAME)),
+			scan_expression(s, lb_nft_text(lb_netlink_inside(e, NFTA_EXPR_NAME)),
 					lb_netlink_inside(e, NFTA_EXPR_DATA));
 	}
 	scan_end_port(s);

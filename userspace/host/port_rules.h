@@ -21,5 +21,10 @@ int lb_port_rules_read(struct lb_port_rules *ret);
 bool lb_port_rules_have_legacy(void);
 /* Whether it may have its table `nat`. Unlike the question above, this one makes no table. */
 bool lb_port_rules_may_have_legacy_nat(void);
+/*
+ * Whether it has a rule that may set a zone, NOTRACK, or the mark of an outgoing packet
+ * (host/loopback.h). Without root, tables that are built into the kernel count as empty.
+ */
+bool lb_port_rules_legacy_may_need_output(void);
 
 #endif

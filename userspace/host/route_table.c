@@ -105,7 +105,7 @@ static bool routes_bridge_filters(const struct lb_netlink_iface *i, bool ipv6)
 	return fd != -ENOENT && (i->calls_netfilter[ipv6] || lb_sysctl_read_number(fd, 1));
 }
 
-static int routes_read_ifaces(struct lb_offloads *offloads, bool udp, struct lb_routes *to)
+static int routes_read_ifaces(struct lb_host *host, bool udp, struct lb_routes *to)
 {
 	LB_AUTO_FREE struct lb_netlink_iface *all = calloc(LB_NAT_IFACES_MAX, sizeof(*all));
 	int seen = all ? lb_netlink_ifaces(all, LB_NAT_IFACES_MAX) : -ENOMEM;
@@ -125,8 +125,11 @@ static int routes_read_ifaces(struct lb_offloads *offloads, bool udp, struct lb_
 
 			if (i->bridge && routes_bridge_filters(i, ipv6))
 				obstacles |= LB_OBSTACLE_BRIDGE;
-			if (!udp && lb_offloads_join(offloads, i->ifindex))
+			if (!udp && lb_offloads_join(host->offloads, i->ifindex))
 				obstacles |= LB_OBSTACLE_OFFLOAD;
+			if (!udp && i->ifindex == LO &&
+			    lb_loopback_needs_output(&host->loopback, 0))
+				obstacles |= LB_OBSTACLE_INTERFACE;
 			iface.closed[ipv6] = routes_closed_by(obstacles).closed;
 		}
 		to->ifaces[to->ifaces_count++] = (struct lb_routes_iface){i->ifindex, iface};
@@ -568,7 +571,7 @@ int lb_host_routes(struct lb_host *host, const struct lb_listeners *listeners,
 	routes_add_policies(h, &host->ipsec);
 	r = h->err ? h->err : lb_tcp_settings_read(&h->routes.tcp);
 	if (!r)
-		r = routes_read_ifaces(host->offloads, listeners->udp, &h->routes);
+		r = routes_read_ifaces(host, listeners->udp, &h->routes);
 	if (!r)
 		r = routes_read_routes(h);
 	if (!r)

@@ -146,6 +146,31 @@ static void readers_share_the_sockets_and_get_only_their_subjects(void **state)
 	assert_null(w.sockets[0]);
 }
 
+static void legacy_rules_for_zones_and_outgoing_marks_need_output(void **state)
+{
+	static const struct {
+		const char *command;
+		bool needs;
+	} steps[] = {
+		{"iptables-legacy -t raw -A PREROUTING -s 192.0.2.1 -j DROP", false},
+		{"iptables-legacy -t mangle -A PREROUTING -j MARK --set-mark 1", false},
+		{"iptables-legacy -t mangle -A OUTPUT -j MARK --set-mark 1", true},
+		{"iptables-legacy -t mangle -F", false},
+		{"ip6tables-legacy -t raw -A PREROUTING -j CT --zone 5", true},
+		{"ip6tables-legacy -t raw -F", false},
+	};
+	LB_AUTO(close_host) struct lb_host *host = NULL;
+
+	sandbox_required();
+	begin();
+	host = open_host();
+	for (size_t i = 0; i < LB_ARRAY_SIZE(steps); i++) {
+		sandbox_run(steps[i].command);
+		(void)lb_loopback_follow(&host->loopback, true, 1);
+		assert_int_equal(lb_loopback_needs_output(&host->loopback, 80), steps[i].needs);
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -154,6 +179,7 @@ int main(void)
 		cmocka_unit_test(of_neighbours_only_the_gateways_of_a_flow_count),
 		cmocka_unit_test(the_gateway_of_a_hint_counts_on_request_when_it_fails_or_returns),
 		cmocka_unit_test(a_changed_next_hop_is_a_change_of_routes),
+		cmocka_unit_test(legacy_rules_for_zones_and_outgoing_marks_need_output),
 	};
 
 	return cmocka_run_group_tests(tests, sandbox_try_network, NULL);

@@ -23,6 +23,7 @@
 #include "base/clock.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "host/host.h"
 #include "host/networks.h"
 #include "host/route.h"
 #include "kernel/nat/nat.h"
@@ -153,14 +154,14 @@ static struct lb_nat_source nat_source_of(const struct lb_nat_rules *n, const st
 				 .sport = htons(lb_addr_port(&b->addr)),
 				 .dport = htons(lb_nat_config(n->env->nat)->port_min),
 				 .transparent = !own};
+	struct lb_host *host = lb_graft_table_host(n->env->table);
 	struct lb_nat_source source = {.closed = 1};
 	struct lb_addr picked = own ? *own : (struct lb_addr){.sa.sa_family = AF_UNSPEC};
 	struct lb_route route;
 	int err;
 
 	*obstacle = LB_NAT_COUNT_UP_ROUTE;
-	if (picked.sa.sa_family == AF_UNSPEC &&
-	    !lb_host_own_address_for(lb_graft_table_host(n->env->table), &b->addr, &picked))
+	if (picked.sa.sa_family == AF_UNSPEC && !lb_host_own_address_for(host, &b->addr, &picked))
 		return source;
 	nat_put_address(&b->addr, tuple.saddr);
 	/* Programs of earlier versions know no transparent backend, so it has an address too. */
@@ -172,6 +173,10 @@ static struct lb_nat_source nat_source_of(const struct lb_nat_rules *n, const st
 		*obstacle = LB_NAT_COUNT_UP_IPSEC;
 	if (err)
 		return source;
+	if (!route.ifindex && lb_loopback_needs_output(&host->loopback, lb_addr_port(&b->addr))) {
+		*obstacle = LB_NAT_COUNT_UP_CONNTRACK;
+		return source;
+	}
 	*obstacle = lb_nat_route_to_backend(n->env->nat, &route, tuple.ipv6, &source);
 	return source;
 }

@@ -9,9 +9,9 @@ import socket
 from .. import hosts
 from ..filters import firewall
 from ..grafting import LB_BACK_ADDR, endpoint
-from ..net import CLIENT, LB
+from ..net import CLIENT, LB, LB_ADDR
 from ..process import wait_until
-from ..scene import PORTS
+from ..scene import PORT, PORTS
 from ..table import Table
 from .ends import chain, kill
 from .ends import firewall as strict_firewall
@@ -92,7 +92,7 @@ def untracked_in_both_directions(s):
     s.run("iptables -t raw -I PREROUTING -i lo -j CT --notrack; "
           "iptables -t raw -I OUTPUT -o lo -j CT --notrack")
     start(s)
-    s.path, s.graft, s.warms = "lease", "firewall", False
+    s.path, s.graft, s.warms = "conntrack", "firewall", False
     s.expect("A A A")
 
 
@@ -103,8 +103,88 @@ def untracked_in_output_alone(s):
     s.run("iptables -t raw -I OUTPUT -o lo -j CT --notrack; "
           "iptables -t mangle -I PREROUTING -m conntrack --ctstate INVALID -j DROP")
     start(s)
-    s.path, s.graft, s.warms = "lease", "firewall", False
+    s.path, s.graft, s.warms = "conntrack", "firewall", False
     s.expect("A A A")
+
+
+# --- packets on lo have to pass OUTPUT ------------------------------------------------------------
+
+
+def early(s, prerouting="", output=""):
+    """Loads rules that come before conntrack."""
+    s.run("nft -f -", LB, f"""table inet early {{
+        chain p {{ type filter hook prerouting priority raw; {prerouting}
+        }}
+        chain o {{ type filter hook output priority raw; {output}
+        }}
+    }}""")
+
+
+def zone(s):
+    strict_firewall(s)
+    early(s, "iif lo ct zone set 5")
+
+
+def nothing_tracked(s):
+    """Conntrack's table stays empty."""
+    chain(s, LB, "input", "ct state invalid drop; ct state new tcp flags != syn drop")
+    early(s, f"tcp dport {PORT} notrack", f"oif lo notrack; tcp sport {PORT} notrack")
+
+
+def marks(s):
+    s.run(f"""nft 'table inet m {{ chain sign {{ meta mark set 7; }}; chain o {{
+        type filter hook output priority 0; meta l4proto vmap {{ tcp : jump sign }}; }}; }}'""")
+    chain(s, LB, "input", "iif lo meta l4proto tcp meta mark != 7 drop")
+
+
+def marks_of_iptables(s):
+    s.run(f"iptables -t mangle -A OUTPUT -p tcp --dport {A} -j MARK --set-mark 7; "
+          f"iptables -A INPUT -p tcp --dport {A} -m mark ! --mark 7 -j DROP")
+
+
+def output_row(rules, family):
+    def backend(s):
+        s.family = family
+        rules(s)
+        start(s, LOOPBACK[family])
+        s.path, s.graft, s.warms = "conntrack", "firewall", False
+        s.expect("A A A")
+        assert_no_client_waited(s)
+    row(backend, f"{rules.__name__}_on_the_way_to_an_ipv{family}_backend")
+
+
+output_row(zone, 4)
+output_row(nothing_tracked, 6)
+output_row(marks, 6)
+output_row(marks_of_iptables, 4)
+
+
+@row
+def zone_comes_and_goes_for_a_client_on_this_host(s):
+    """Clients of other hosts keep their path."""
+    strict_firewall(s)
+    s.start()
+    s.warm()
+    early(s, "iif lo ct zone set 5")
+    s.path, s.graft = "route", "firewall"
+    s.expect("A A", LB_ADDR[4], side=LB)
+    s.run("nft delete table inet early")
+    s.path, s.graft = "nat", "graft"
+    s.expect("A A", LB_ADDR[4], side=LB)
+
+
+@row
+def zones_and_marks_of_other_packets_cost_nothing(s):
+    """The marks in the table `nat` are those of kube-proxy."""
+    strict_firewall(s)
+    early(s, 'iifname "wg*" ct zone set 5; meta l4proto udp notrack; tcp dport 53 notrack',
+          "oif != lo udp dport 53 notrack; oif != lo meta mark set 1; tcp sport 53 notrack")
+    s.run("iptables -t nat -A OUTPUT -j MARK --or-mark 0x4000; "
+          "iptables -t mangle -A OUTPUT -j MARK --set-xmark 0/0xf0000; "
+          "iptables -t raw -A OUTPUT -p tcp --dport 54 -j NOTRACK; "
+          "iptables -A INPUT -m mark --mark 0x8000/0x8000 -j DROP")
+    start(s)
+    s.expect("A A")
 
 
 # --- the host treats SYNs of the path nat differently ---------------------------------------------
@@ -139,8 +219,8 @@ def publish(s):
 def intercept(s):
     """A transparent proxy gets all connections but those of this host's sockets."""
     another_program(s, "0.0.0.0", 80, (socket.SOL_IP, socket.IP_TRANSPARENT))
-    chain(s, LB, "output", "tcp flags syn meta mark set 7")
-    chain(s, LB, "prerouting", f"meta mark != 7 tcp dport {A} tcp flags syn tproxy ip to :80")
+    chain(s, LB, "output", "tcp flags syn ct mark set 7")
+    chain(s, LB, "prerouting", f"ct mark != 7 tcp dport {A} tcp flags syn tproxy ip to :80")
 
 
 def admit_only_sockets(s):
@@ -148,9 +228,8 @@ def admit_only_sockets(s):
     chain(s, LB, "input", f"tcp dport {A} ct mark != 7 reject")
 
 
-def track_only_sockets(s):
-    s.run(f"iptables -t raw -I PREROUTING -p tcp --dport {A} -j CT --notrack; "
-          "iptables -I OUTPUT -m conntrack --ctstate INVALID -j DROP")
+def answer_only_sockets(s):
+    chain(s, LB, "output", f"tcp flags == syn ct mark set 7; tcp sport {A} ct mark != 7 drop")
 
 
 REDIRECT = f"-t nat -I PREROUTING -p tcp --dport {A} -j REDIRECT --to-port"
@@ -163,7 +242,7 @@ miss_row("redirect_to_a_closed_port", f"iptables {REDIRECT} 9")
 miss_row("published_port_of_a_container", publish)
 miss_row("tproxy_to_another_server", intercept)
 miss_row("input_admits_only_sockets", admit_only_sockets)
-miss_row("output_drops_the_answers", track_only_sockets)
+miss_row("output_drops_the_answers", answer_only_sockets)
 miss_row("backend_sends_syn_cookies", "sysctl -qw net.ipv4.tcp_syncookies=2")
 
 

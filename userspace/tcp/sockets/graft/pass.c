@@ -15,6 +15,7 @@
 
 #include "backend/source/ports.h"
 #include "host/conntrack.h"
+#include "host/host.h"
 #include "tcp/sockets/graft/eligible.h"
 #include "tcp/sockets/graft/window.h"
 #include "tcp/sockets/graft/worth.h"
@@ -105,17 +106,23 @@ static int watch_read_positions(struct lb_pair *p)
 }
 
 /*
- * Packets that the program hands to a peer on this host skip OUTPUT, where NOTRACK may exempt those
- * of our socket. Conntrack would then call them invalid, or new. The other peer's entry shows that
- * conntrack is at work. With two peers on this host, the daemon makes both entries.
+ * Packets that the program hands to a peer on this host skip OUTPUT (host/loopback.h). Where the
+ * rules cannot be read, NOTRACK still shows: only the other peer has an entry in conntrack.
  */
-static bool watch_needs_firewall(const struct lb_graft_routes *routes)
+static bool watch_needs_firewall(struct lb_host *host, const struct lb_graft_routes *routes)
 {
-	for (unsigned int i = 0; i < 2; i++)
-		if (!routes->ifindex[i] && routes->ifindex[i ^ 1] &&
-		    lb_conntrack_find(&routes->tuple[i]) == LB_CONNTRACK_NONE &&
+	for (unsigned int i = 0; i < 2; i++) {
+		const struct lb_tuple *tuple = &routes->tuple[i];
+
+		if (routes->ifindex[i])
+			continue;
+		if (lb_loopback_needs_output(&host->loopback, ntohs(tuple->sport)) ||
+		    lb_loopback_needs_output(&host->loopback, ntohs(tuple->dport)))
+			return true;
+		if (routes->ifindex[i ^ 1] && lb_conntrack_find(tuple) == LB_CONNTRACK_NONE &&
 		    lb_conntrack_find(&routes->tuple[i ^ 1]) != LB_CONNTRACK_NONE)
 			return true;
+	}
 	return lb_conntrack_help(routes->tuple, 2) == LB_CONNTRACK_HELPED;
 }
 
@@ -132,7 +139,7 @@ static enum lb_why watch_start(struct lb_pair *p)
 	why = lb_graft_is_too_far(p, routes.info) ? LB_WHY_DISTANCE : lb_graft_expected_failure(p);
 	if (why != LB_WHY_NONE)
 		return why;
-	if (watch_needs_firewall(&routes))
+	if (watch_needs_firewall(lb_graft_table_host(grafts->table), &routes))
 		return LB_WHY_FIREWALL;
 	err = lb_grafts_get(grafts, &p->graft.entry);
 	if (err)

@@ -1,0 +1,333 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See loopback.h. Only the chains that packets on lo can reach are read, one by one. Chains of the
+ * type `nat` are left out, and with them the marks and most rules of Kubernetes. They see only a
+ * SYN, and bpf/nat/tcp_local.h finds out what has become of that.
+ */
+#include "host/loopback.h"
+
+#include <errno.h>
+#include <net/if.h>
+#include <netinet/in.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include <linux/netfilter.h>
+#include <linux/netfilter/nf_tables_compat.h>
+#include <linux/netfilter/xt_connmark.h>
+#include <linux/netfilter/xt_mark.h>
+#include <linux/netfilter/xt_tcpudp.h>
+
+#include "base/array.h"
+#include "host/nftables.h"
+#include "host/nftables_message.h"
+#include "host/port_rules.h"
+
+#define READ_MS    1000u
+#define PLACES_MAX 2048u
+
+/* A chain, or a map of verdicts, that packets of one direction reach. */
+struct place {
+	uint8_t family;
+	bool out, map;
+	char table[NFT_NAME_MAXLEN], name[NFT_NAME_MAXLEN];
+};
+
+struct walk {
+	struct lb_loopback_rules *found;
+	unsigned int hooks; /* a bit for each NF_INET_* whose chains are wanted */
+	struct place *places;
+	size_t count, visited;
+	struct place at;
+	int err;
+};
+
+/* The state between two expressions of a rule. */
+struct reading {
+	bool applies;
+	uint16_t port; /* the rule is for this one only; 0: for any */
+	bool loaded_port;
+	const void *loaded; /* what the last expression loads for TCP on lo; NULL: unknown */
+	size_t loaded_bytes;
+};
+
+static void loopback_add(struct lb_port_set *set, uint16_t port)
+{
+	lb_port_set_add(set, port, port ? port : UINT16_MAX);
+}
+
+static void loopback_reach(struct walk *w, const char *name, bool map)
+{
+	struct place next = w->at;
+
+	next.map = map;
+	memset(next.name, 0, sizeof(next.name));
+	(void)snprintf(next.name, sizeof(next.name), "%s", name);
+	if (w->err || !*name)
+		return;
+	for (size_t i = 0; i < w->count; i++)
+		if (!memcmp(&w->places[i], &next, sizeof(next)))
+			return;
+	w->err = w->count == PLACES_MAX ? -E2BIG : LB_ARRAY_APPEND(w->places, w->count, next);
+}
+
+/* --- conditions ------------------------------------------------------------------------------- */
+
+static void loopback_load(struct reading *r, bool out, const char *name, const struct nlattr *data)
+{
+	static const char interface[IFNAMSIZ] = "lo";
+	static const uint8_t protocol = IPPROTO_TCP;
+	static const uint32_t ifindex = 1;
+	uint32_t key = strcmp(name, "meta") ? UINT32_MAX : lb_nft_number(data, NFTA_META_KEY);
+
+	*r = (struct reading){.applies = r->applies, .port = r->port};
+	if (!strcmp(name, "payload")) {
+		uint32_t base = lb_nft_number(data, NFTA_PAYLOAD_BASE);
+		uint32_t offset = lb_nft_number(data, NFTA_PAYLOAD_OFFSET);
+		uint32_t len = lb_nft_number(data, NFTA_PAYLOAD_LEN);
+
+		r->loaded_port = base == NFT_PAYLOAD_TRANSPORT_HEADER && len == 2 &&
+				 (offset == 0 || offset == 2);
+		/* The protocol of IPv4, and the next header of IPv6. */
+		if (base == NFT_PAYLOAD_NETWORK_HEADER && len == 1 && (offset == 9 || offset == 6))
+			key = NFT_META_L4PROTO;
+	}
+	if (key == NFT_META_L4PROTO) {
+		r->loaded = &protocol;
+		r->loaded_bytes = sizeof(protocol);
+	} else if (key == (out ? NFT_META_OIF : NFT_META_IIF)) {
+		r->loaded = &ifindex;
+		r->loaded_bytes = sizeof(ifindex);
+	} else if (key == (out ? NFT_META_OIFNAME : NFT_META_IIFNAME)) {
+		r->loaded = interface;
+		r->loaded_bytes = sizeof(interface);
+	}
+}
+
+static void loopback_compare(struct reading *r, const struct nlattr *data)
+{
+	const struct nlattr *with = lb_netlink_inside(data, NFTA_CMP_DATA);
+	const struct nlattr *value = lb_netlink_inside(with, NFTA_DATA_VALUE);
+	uint32_t op = lb_nft_number(data, NFTA_CMP_OP);
+
+	if (!value || (op != NFT_CMP_EQ && op != NFT_CMP_NEQ))
+		return;
+	if (r->loaded_port && op == NFT_CMP_EQ && mnl_attr_get_payload_len(value) == 2)
+		r->port = (uint16_t)lb_nft_number(with, NFTA_DATA_VALUE);
+	if (r->loaded && mnl_attr_get_payload_len(value) <= r->loaded_bytes)
+		r->applies = (op == NFT_CMP_EQ) == !memcmp(r->loaded, mnl_attr_get_payload(value),
+							   mnl_attr_get_payload_len(value));
+}
+
+/* A match of iptables. */
+static void loopback_match(struct walk *w, struct reading *r, const struct nlattr *data)
+{
+	const char *name = lb_nft_text(lb_netlink_inside(data, NFTA_MATCH_NAME));
+	struct xt_tcp tcp;
+
+	w->found->reads_marks |= !w->at.out && !strcmp(name, "mark");
+	w->found->needs_conntrack |=
+		lb_nft_is_among(name, " connbytes connlabel connlimit connmark conntrack state ");
+	if (strcmp(name, "tcp") != 0 ||
+	    !lb_nft_copy(lb_netlink_inside(data, NFTA_MATCH_INFO), &tcp, sizeof(tcp)))
+		return;
+	if (tcp.spts[0] == tcp.spts[1] && !(tcp.invflags & XT_TCP_INV_SRCPT))
+		r->port = tcp.spts[0];
+	if (tcp.dpts[0] == tcp.dpts[1] && !(tcp.invflags & XT_TCP_INV_DSTPT))
+		r->port = tcp.dpts[0];
+}
+
+/* --- actions ---------------------------------------------------------------------------------- */
+
+/* A target of iptables. */
+static void loopback_target(struct walk *w, uint16_t port, const struct nlattr *data)
+{
+	const char *name = lb_nft_text(lb_netlink_inside(data, NFTA_TARGET_NAME));
+	const struct nlattr *info = lb_netlink_inside(data, NFTA_TARGET_INFO);
+	struct xt_connmark_tginfo1 connmark;
+	struct xt_mark_tginfo2 mark;
+	bool marks = false;
+
+	if (lb_nft_is_among(name, " CT NOTRACK "))
+		loopback_add(&w->found->zoned, port);
+	/* Without a value, MARK only clears bits. */
+	if (!strcmp(name, "MARK"))
+		marks = !lb_nft_copy(info, &mark, sizeof(mark)) || mark.mark;
+	if (!strcmp(name, "CONNMARK")) {
+		w->found->reads_marks |= !w->at.out;
+		marks = !lb_nft_copy(info, &connmark, sizeof(connmark)) ||
+			connmark.mode != XT_CONNMARK_SAVE;
+	}
+	if (marks && w->at.out)
+		loopback_add(&w->found->marked, port);
+}
+
+static void loopback_expression(struct walk *w, struct reading *r, const char *name,
+				const struct nlattr *data)
+{
+	bool ct = !strcmp(name, "ct");
+
+	if (!strcmp(name, "cmp")) {
+		loopback_compare(r, data);
+	} else if (!strcmp(name, "match")) {
+		loopback_match(w, r, data);
+	} else if (!strcmp(name, "target")) {
+		loopback_target(w, r->port, data);
+	} else if (!strcmp(name, "immediate")) {
+		loopback_reach(w, lb_nft_jump(data, NFTA_IMMEDIATE_DATA), false);
+	} else if (!strcmp(name, "lookup")) {
+		if (lb_nft_number(data, NFTA_LOOKUP_DREG) == NFT_REG_VERDICT)
+			loopback_reach(w, lb_nft_text(lb_netlink_inside(data, NFTA_LOOKUP_SET)),
+				       true);
+	} else if (!strcmp(name, "notrack") ||
+		   (ct && lb_nft_number(data, NFTA_CT_KEY) == NFT_CT_ZONE &&
+		    lb_netlink_inside(data, NFTA_CT_SREG))) {
+		loopback_add(&w->found->zoned, r->port);
+	} else if (!strcmp(name, "meta") && lb_nft_number(data, NFTA_META_KEY) == NFT_META_MARK) {
+		if (!lb_netlink_inside(data, NFTA_META_SREG))
+			w->found->reads_marks |= !w->at.out;
+		else if (w->at.out)
+			loopback_add(&w->found->marked, r->port);
+	} else {
+		w->found->needs_conntrack |= ct || !strcmp(name, "connlimit");
+	}
+	loopback_load(r, w->at.out, name, data);
+}
+
+/* --- chains ----------------------------------------------------------------------------------- */
+
+static int loopback_on_rule(const struct nlmsghdr *n, void *w)
+{
+	const struct nlattr *all = lb_nft_top(n, NFTA_RULE_EXPRESSIONS), *e;
+	struct reading r = {.applies = true};
+
+	if (!all)
+		return MNL_CB_OK;
+	mnl_attr_for_each_nested(e, all)
+	{
+		if (r.applies)
+			loopback_expression(w, &r,
+					    lb_nft_text(lb_netlink_inside(e, NFTA_EXPR_NAME)),
+					    lb_netlink_inside(e, NFTA_EXPR_DATA));
+	}
+	return MNL_CB_OK;
+}
+
+static int loopback_on_elements(const struct nlmsghdr *n, void *w)
+{
+	const struct nlattr *all = lb_nft_top(n, NFTA_SET_ELEM_LIST_ELEMENTS), *e;
+
+	if (!all)
+		return MNL_CB_OK;
+	mnl_attr_for_each_nested(e, all)
+	{
+		loopback_reach(w, lb_nft_jump(e, NFTA_SET_ELEM_DATA), false);
+	}
+	return MNL_CB_OK;
+}
+
+static int loopback_on_chain(const struct nlmsghdr *n, void *arg)
+{
+	uint32_t hook = lb_nft_number(lb_nft_top(n, NFTA_CHAIN_HOOK), NFTA_HOOK_HOOKNUM);
+	uint8_t family = ((const struct nfgenmsg *)mnl_nlmsg_get_payload(n))->nfgen_family;
+	struct walk *w = arg;
+
+	if ((family != NFPROTO_IPV4 && family != NFPROTO_IPV6 && family != NFPROTO_INET) ||
+	    hook >= NF_INET_NUMHOOKS || !(w->hooks >> hook & 1))
+		return MNL_CB_OK;
+	if (!strcmp(lb_nft_text(lb_nft_top(n, NFTA_CHAIN_TYPE)), "nat")) {
+		w->found->needs_conntrack = true;
+		return MNL_CB_OK;
+	}
+	w->at = (struct place){.family = family, .out = hook >= NF_INET_LOCAL_OUT};
+	(void)snprintf(w->at.table, sizeof(w->at.table), "%s",
+		       lb_nft_text(lb_nft_top(n, NFTA_CHAIN_TABLE)));
+	loopback_reach(w, lb_nft_text(lb_nft_top(n, NFTA_CHAIN_NAME)), false);
+	return MNL_CB_OK;
+}
+
+/* Reads all that can be reached from the chains at <hooks>. 0 or -errno. */
+static int loopback_walk(struct lb_loopback_rules *found, unsigned int hooks)
+{
+	struct walk w = {.found = found, .hooks = hooks};
+	int err = lb_nftables_dump(NFT_MSG_GETCHAIN, loopback_on_chain, &w);
+
+	while (!err && !w.err && w.visited < w.count) {
+		w.at = w.places[w.visited++];
+		err = lb_nftables_dump_in(w.at.map ? NFT_MSG_GETSETELEM : NFT_MSG_GETRULE,
+					  w.at.family, w.at.table, w.at.name,
+					  w.at.map ? loopback_on_elements : loopback_on_rule, &w);
+	}
+	free(w.places);
+	return err ? err : w.err;
+}
+
+static bool loopback_has_ports(const struct lb_loopback_rules *r)
+{
+	return lb_port_set_count(&r->zoned) || lb_port_set_count(&r->marked);
+}
+
+/* The chains of INPUT may be long, and most hosts need not have them read. */
+static int loopback_read(struct lb_loopback_rules *ret)
+{
+	int err = loopback_walk(ret, 1u << NF_INET_PRE_ROUTING | 1u << NF_INET_LOCAL_OUT |
+					     1u << NF_INET_POST_ROUTING);
+
+	return err || !loopback_has_ports(ret) ? err : loopback_walk(ret, 1u << NF_INET_LOCAL_IN);
+}
+
+static void loopback_follow_nftables(struct lb_loopback *l)
+{
+	struct lb_loopback_rules found = {};
+	uint32_t generation = 0;
+	int err = lb_nftables_generation(&generation);
+
+	if (!err && l->known && generation == l->generation)
+		return;
+	err = err ? err : loopback_read(&found);
+	l->generation = generation;
+	l->known = !err || err == -E2BIG;
+	/* The rules have changed meanwhile, so another call follows. */
+	if (err == -EINTR || err == -ENOENT)
+		return;
+	if (err) {
+		loopback_add(&found.zoned, 0);
+		found.needs_conntrack = true;
+	}
+	l->nftables = found;
+}
+
+/* --- the interface ---------------------------------------------------------------------------- */
+
+bool lb_loopback_follow(struct lb_loopback *l, bool changed, uint64_t now_ms)
+{
+	const struct lb_loopback_rules *r = &l->nftables;
+	struct lb_port_set ports = {};
+
+	if (!changed && l->read_ms && now_ms - l->read_ms < READ_MS)
+		return false;
+	l->read_ms = now_ms;
+	loopback_follow_nftables(l);
+	if (r->needs_conntrack)
+		lb_port_set_join(&ports, &r->zoned);
+	if (r->reads_marks)
+		lb_port_set_join(&ports, &r->marked);
+	if (lb_port_rules_legacy_may_need_output())
+		loopback_add(&ports, 0);
+	if (!memcmp(&ports, &l->ports, sizeof(ports)))
+		return false;
+	pthread_mutex_lock(&l->lock);
+	l->ports = ports;
+	pthread_mutex_unlock(&l->lock);
+	return true;
+}
+
+bool lb_loopback_needs_output(struct lb_loopback *l, uint16_t port)
+{
+	bool needs;
+
+	pthread_mutex_lock(&l->lock);
+	needs = port ? lb_port_set_has(&l->ports, port) : lb_port_set_count(&l->ports) != 0;
+	pthread_mutex_unlock(&l->lock);
+	return needs;
+}
