@@ -169,7 +169,9 @@ struct lb_direction {
 	struct lb_direction_tls {
 		bool truncated;   /* <eof> stands for an end without close_notify */
 		bool cut;         /* the source is over: the pair ends once the sink has all */
+		bool fast;        /* the sink has taken much in the last period */
 		uint32_t unacked; /* bytes the sink's peer had not acknowledged at the last check */
+		uint32_t period_ms, period_bytes; /* the time and <bytes> when this period began */
 	} tls;
 	struct lb_direction_sockmap {
 		uint64_t read_bytes; /* bytes handed to userspace that were read since insertion */

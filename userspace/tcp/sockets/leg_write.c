@@ -4,6 +4,9 @@
 
 #include <fcntl.h>
 #include <linux/sock_diag.h>
+#include <linux/tcp.h>
+#include <netinet/in.h>
+#include <sys/param.h>
 #include <sys/socket.h>
 
 #include "tls/batch.h"
@@ -122,6 +125,18 @@ size_t lb_leg_write_space(const struct lb_leg *leg)
 	if (memory[SK_MEMINFO_WMEM_QUEUED] > memory[SK_MEMINFO_SNDBUF])
 		return 0;
 	return memory[SK_MEMINFO_SNDBUF] - memory[SK_MEMINFO_WMEM_QUEUED];
+}
+
+size_t lb_leg_write_window(const struct lb_leg *leg)
+{
+	struct tcp_info info = {0};
+	socklen_t len = sizeof(info);
+	uint64_t window, used;
+
+	(void)getsockopt(leg->watch.fd, IPPROTO_TCP, TCP_INFO, &info, &len);
+	window = MIN(info.tcpi_snd_wnd, (uint64_t)info.tcpi_snd_cwnd * info.tcpi_snd_mss);
+	used = (uint64_t)info.tcpi_unacked * info.tcpi_snd_mss + info.tcpi_notsent_bytes;
+	return window > used ? (size_t)(window - used) : 0;
 }
 
 int lb_leg_write_goodbye(struct lb_pair *p, struct lb_leg *leg)

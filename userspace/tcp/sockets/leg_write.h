@@ -38,6 +38,8 @@ ssize_t lb_leg_write(struct lb_pair *p, struct lb_leg *leg, const char *data, si
 ssize_t lb_leg_write_pipe(struct lb_pair *p, struct lb_leg *leg, int from, size_t len);
 /* About how many bytes the leg's socket would take now. */
 size_t lb_leg_write_space(const struct lb_leg *leg);
+/* About how many more bytes it could send to its peer without waiting. */
+size_t lb_leg_write_window(const struct lb_leg *leg);
 /* Sends the close_notify. 1: it was sent; 0: not yet; -1: the leg failed. */
 int lb_leg_write_goodbye(struct lb_pair *p, struct lb_leg *leg);
 

@@ -40,7 +40,12 @@
  * the size for which malloc(3) maps memory (M_MMAP_THRESHOLD in main.c).
  */
 #define BULK_BYTES (120u * 1024u)
-/* OpenSSL's buffer for reading such a stream: four records. It exists only while it has bytes. */
+/* More than a send buffer holds by default, so the peer must have read it. */
+#define FAST_BYTES (8u << 20)
+#define FAST_MS    250u
+/* Other sinks get portions of which they can send so many at once. */
+#define WINDOW_PARTS 4u
+/* OpenSSL's buffer for reading a stream in bulk: four records. It exists only with bytes. */
 #define BULK_READ_AHEAD (65u * 1024u)
 
 /* --- reading ---------------------------------------------------------------------------------- */
@@ -235,19 +240,48 @@ static size_t tls_room(struct lb_pair *p, unsigned int d, enum lb_pumped *moved)
 	return 0;
 }
 
+/* Whether the sink of direction <d> has lately taken FAST_BYTES within FAST_MS. */
+static bool tls_is_fast(struct lb_pair *p, unsigned int d, uint32_t now_ms)
+{
+	uint32_t bytes = (uint32_t)p->dir[d].bytes;
+	struct lb_direction_tls *t = &p->dir[d].tls;
+	bool late = now_ms - t->period_ms > FAST_MS;
+
+	if (late || bytes - t->period_bytes >= FAST_BYTES) {
+		t->fast = !late;
+		t->period_ms = now_ms;
+		t->period_bytes = bytes;
+	}
+	return t->fast;
+}
+
 /*
  * Bytes for the next read of direction <d>, at most <room>. In bulk, large portions save packets
- * and system calls. They shrink to what the sink can take, so that a stalled flow holds little.
+ * and system calls. But they make the kernel enlarge the source's receive buffer
+ * (tcp_rcv_space_adjust), and a socket with tcp_notsent_lowat refuses most of them. So a sink gets
+ * them only if it is fast, or can send them at once.
  */
-static size_t tls_portion(const struct lb_pair *p, unsigned int d, size_t room)
+static size_t tls_portion(struct lb_pair *p, unsigned int d, size_t room)
 {
-	size_t bytes = LB_PUMP_READ_BYTES;
+	const struct lb_leg *sink = &p->leg[d ^ 1];
+	size_t bytes = MIN(lb_carrier_share(p), BULK_BYTES);
+	uint32_t now_ms = (uint32_t)(lb_loop_now_ns(p->env->loop) / 1000000);
+	/* A stream whose source was empty for a moment is still in bulk. */
+	bool bulk = p->dir[d].full_reads || now_ms - p->dir[d].tls.period_ms <= FAST_MS;
 
-	if (p->dir[d].full_reads && !p->leg[d ^ 1].tls.ktls) {
-		bytes = MAX(lb_leg_write_space(&p->leg[d ^ 1]), LB_TLS_RECORD_BYTES);
-		bytes = MIN(bytes, MIN(lb_carrier_share(p), BULK_BYTES));
+	if (!bulk || sink->tls.ktls)
+		return MIN(LB_PUMP_READ_BYTES, room);
+	if (!tls_is_fast(p, d, now_ms)) {
+		size_t part = lb_leg_write_window(sink) / WINDOW_PARTS;
+
+		bytes = MIN(bytes, part);
 	}
-	return MIN(bytes, room);
+	if (bytes > LB_TLS_RECORD_BYTES) {
+		size_t space = lb_leg_write_space(sink);
+
+		bytes = MIN(bytes, space);
+	}
+	return MIN(MAX(bytes, LB_TLS_RECORD_BYTES), room);
 }
 
 static enum lb_pumped tls_read(struct lb_pair *p, unsigned int d, size_t most, size_t *got)

@@ -7,6 +7,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <linux/sockios.h>
+#include <linux/tcp.h>
 #include <netinet/in.h>
 #include <poll.h>
 #include <setjmp.h>
@@ -711,6 +712,24 @@ static void a_stalled_stream_in_bulk_holds_at_most_a_record(void **state)
 	assert_false(has_batch(LB_LEG_CLIENT));
 }
 
+/* The send buffer has space, but the peer's window is small. */
+static void so_it_does_below_a_low_water_mark(void **state)
+{
+	const int mark = 1;
+	struct lb_direction *dir = &fx.pair.dir[LB_LEG_BACKEND];
+	int fd;
+
+	begin(true, false);
+	fd = fx.pair.leg[LB_LEG_CLIENT].watch.fd;
+	set_size(fd, SO_SNDBUF, 4 * WORDS);
+	assert_int_equal(setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &mark, sizeof(mark)), 0);
+	dir->full_reads = 1;
+	say(&fx.peer[1]);
+	fx.pair.carrier->event(&fx.pair, LB_LEG_BACKEND, EPOLLIN);
+	assert_in_range(dir->held_end - dir->held_at, 1, LB_TLS_RECORD_BYTES);
+	assert_false(has_batch(LB_LEG_CLIENT));
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
@@ -739,6 +758,7 @@ int main(void)
 		TEST(the_records_in_front_of_a_broken_one_arrive),
 		TEST(a_reset_behind_full_records_stays_one),
 		TEST(a_stalled_stream_in_bulk_holds_at_most_a_record),
+		TEST(so_it_does_below_a_low_water_mark),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
