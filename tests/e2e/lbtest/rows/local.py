@@ -132,8 +132,8 @@ def nothing_tracked(s):
 
 
 def marks(s):
-    s.run(f"""nft 'table inet m {{ chain sign {{ meta mark set 7; }}; chain o {{
-        type filter hook output priority 0; meta l4proto vmap {{ tcp : jump sign }}; }}; }}'""")
+    s.run("""nft 'table inet m { chain sign { meta mark set 7; }; chain o {
+        type filter hook output priority 0; meta l4proto vmap { tcp : jump sign }; }; }'""")
     chain(s, LB, "input", "iif lo meta l4proto tcp meta mark != 7 drop")
 
 
