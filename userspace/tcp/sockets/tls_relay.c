@@ -266,10 +266,10 @@ static size_t tls_portion(struct lb_pair *p, unsigned int d, size_t room)
 	const struct lb_leg *sink = &p->leg[d ^ 1];
 	size_t bytes = MIN(lb_carrier_share(p), BULK_BYTES);
 	uint32_t now_ms = (uint32_t)(lb_loop_now_ns(p->env->loop) / 1000000);
-	/* A stream whose source was empty for a moment is still in bulk. */
-	bool bulk = p->dir[d].full_reads || now_ms - p->dir[d].tls.period_ms <= FAST_MS;
+	/* A slow sink stays slow when its source was empty for a moment. */
+	bool slow = !p->dir[d].tls.fast && now_ms - p->dir[d].tls.period_ms <= FAST_MS;
 
-	if (!bulk || sink->tls.ktls)
+	if ((!p->dir[d].full_reads && !slow) || sink->tls.ktls)
 		return MIN(LB_PUMP_READ_BYTES, room);
 	if (!tls_is_fast(p, d, now_ms)) {
 		size_t part = lb_leg_write_window(sink) / WINDOW_PARTS;
