@@ -65,7 +65,7 @@ static void open_connection(struct connection *c, bool ipv6)
 	struct lb_graft_position at;
 	uint32_t before;
 
-	c->ends.transparent = false;
+	c->ends = (struct lb_graft_connection){};
 	if (ipv6)
 		sandbox_connect_v6(&c->peer, &c->ours);
 	else

@@ -150,6 +150,8 @@ int lb_graft_nudge_peer(const struct lb_graft *g, unsigned int leg);
  * of the leg.
  */
 int lb_graft_echo_peer(const struct lb_graft *g, unsigned int leg);
+/* The same without the flag, and as large as the packets that the peer has yet to acknowledge. */
+int lb_graft_echo_peer_in_full(const struct lb_graft *g, unsigned int leg);
 /*
  * True when both sides have closed, or one has reset the flow. The last acknowledgement may still
  * be missing: relay would have ended the flow at this point.

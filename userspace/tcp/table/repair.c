@@ -9,6 +9,7 @@
 #include <netinet/in.h>
 #include <stddef.h>
 #include <string.h>
+#include <sys/param.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -399,7 +400,7 @@ static int socket_equip(int fd, uint32_t ack, uint32_t len, const uint32_t *tsva
 static int socket_send_old(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack,
 			   const uint32_t *tsval, uint32_t len)
 {
-	static const char old[LB_GRAFT_ECHO_BYTES];
+	static char old[LB_GRAFT_MTU_MAX]; /* never written */
 	int mss = len > 1 ? (int)len + OPTION_BYTES : 0;
 	int fd = socket_stand_in(c, seq - 1 - len, ack, mss), err;
 
@@ -423,7 +424,8 @@ int lb_graft_socket_nudge(const struct lb_graft_connection *c, uint32_t seq, uin
 int lb_graft_socket_echo(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack,
 			 const uint32_t *tsval)
 {
-	return socket_send_old(c, seq, ack, tsval, LB_GRAFT_ECHO_BYTES);
+	return socket_send_old(c, seq, ack, tsval,
+			       MIN(MAX(c->echo_bytes, LB_GRAFT_ECHO_BYTES), LB_GRAFT_MTU_MAX));
 }
 
 int lb_graft_socket_return(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack,

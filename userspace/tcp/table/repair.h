@@ -23,6 +23,8 @@ struct lb_graft_position {
 struct lb_graft_connection {
 	struct lb_addr own, peer;
 	bool transparent; /* <own> has a client's address */
+	/* The payload for lb_graft_socket_echo(), if that is more than LB_GRAFT_ECHO_BYTES. */
+	uint32_t echo_bytes;
 };
 
 /* Whether the socket has a client's address (IP_TRANSPARENT). */
@@ -98,8 +100,8 @@ int lb_graft_socket_reset(const struct lb_graft_connection *c, uint32_t seq, uin
 int lb_graft_socket_nudge(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack,
 			  const uint32_t *tsval);
 /*
- * Like lb_graft_socket_nudge(), with LB_GRAFT_ECHO_BYTES bytes: a packet as large as those of a
- * stream. A peer with SACK reports that it got that many bytes twice (RFC 2883).
+ * Like lb_graft_socket_nudge(), with LB_GRAFT_ECHO_BYTES or c->echo_bytes: a packet as large as
+ * those of a stream. A peer with SACK reports that it got that many bytes twice (RFC 2883).
  */
 int lb_graft_socket_echo(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack,
 			 const uint32_t *tsval);

@@ -116,6 +116,11 @@ int lb_graft_probe_path(const struct lb_graft *g, unsigned int leg)
 	return alive_send(g, leg, lb_graft_echo_peer);
 }
 
+int lb_graft_probe_mtu(const struct lb_graft *g, unsigned int leg)
+{
+	return alive_send(g, leg, lb_graft_echo_peer_in_full);
+}
+
 int lb_graft_prompt_client(const struct lb_graft *g)
 {
 	struct lb_graft plain = *g;

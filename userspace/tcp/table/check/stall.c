@@ -2,7 +2,8 @@
 /*
  * See stall.h. A host that is down and packets that are lost on the way look alike: data is sent
  * again and not acknowledged. A probe of our own, which no graft carries, tells them apart.
- * Once the peer has answered, probes are large: a congested link drops those, and not small ones.
+ * Once the peer has answered, probes are as large as the lost packets: a congested link or an MTU
+ * black hole drops those, and not small ones.
  *
  * A receiver that reads slowly is no stall: it answers each packet that is sent again with a bare
  * acknowledgement. A flow whose peers receive each other's packets must never count as
@@ -117,7 +118,7 @@ static enum lb_graft_stall_cause stall_decide(const struct lb_graft *g, struct l
 		return LB_GRAFT_HOST_SILENT;
 	}
 	if (leg->probes < UINT8_MAX &&
-	    !(came ? lb_graft_probe_path(g, i) : lb_graft_probe_peer(g, i)))
+	    !(came ? lb_graft_probe_mtu(g, i) : lb_graft_probe_peer(g, i)))
 		leg->probes++;
 	return LB_GRAFT_FLOWS;
 }
@@ -166,7 +167,7 @@ void lb_graft_stall_send_burst(const struct lb_graft *g, struct lb_graft_stall *
 
 	s->burst = LB_GRAFT_BURST_SENT;
 	for (unsigned int i = 0; i < BURST && leg->probes < UINT8_MAX; i++)
-		leg->probes += !lb_graft_probe_path(g, s->deaf);
+		leg->probes += !lb_graft_probe_mtu(g, s->deaf);
 }
 
 bool lb_graft_stall_is_proven(const struct lb_graft *g, struct lb_graft_stall *s)
