@@ -47,6 +47,7 @@ struct reading {
 	bool applies;
 	uint16_t port; /* the rule is for this one only; 0: for any */
 	bool loaded_port;
+	bool loaded_mark;   /* the packet's, or some of its bits */
 	const void *loaded; /* what the last expression loads for TCP on lo; NULL: unknown */
 	size_t loaded_bytes;
 };
@@ -79,8 +80,12 @@ static void loopback_load(struct reading *r, bool out, const char *name, const s
 	static const uint8_t protocol = IPPROTO_TCP;
 	static const uint32_t ifindex = 1;
 	uint32_t key = strcmp(name, "meta") ? UINT32_MAX : lb_nft_number(data, NFTA_META_KEY);
+	bool masked = r->loaded_mark && !strcmp(name, "bitwise") &&
+		      !lb_nft_number(lb_netlink_inside(data, NFTA_BITWISE_XOR), NFTA_DATA_VALUE);
 
-	*r = (struct reading){.applies = r->applies, .port = r->port};
+	*r = (struct reading){.applies = r->applies,
+			      .port = r->port,
+			      .loaded_mark = masked || key == NFT_META_MARK};
 	if (!strcmp(name, "payload")) {
 		uint32_t base = lb_nft_number(data, NFTA_PAYLOAD_BASE);
 		uint32_t offset = lb_nft_number(data, NFTA_PAYLOAD_OFFSET);
@@ -139,12 +144,23 @@ static void loopback_match(struct walk *w, struct reading *r, const struct nlatt
 
 /* --- actions ---------------------------------------------------------------------------------- */
 
+/* Whether the target CONNMARK has --save-mark. */
+static bool loopback_only_saves(const struct nlattr *info, uint32_t revision)
+{
+	struct xt_connmark_tginfo1 first;
+	struct xt_connmark_tginfo2 second;
+
+	if (revision == 1)
+		return lb_nft_copy(info, &first, sizeof(first)) && first.mode == XT_CONNMARK_SAVE;
+	return revision == 2 && lb_nft_copy(info, &second, sizeof(second)) &&
+	       second.mode == XT_CONNMARK_SAVE;
+}
+
 /* A target of iptables. */
 static void loopback_target(struct walk *w, uint16_t port, const struct nlattr *data)
 {
 	const char *name = lb_nft_text(lb_netlink_inside(data, NFTA_TARGET_NAME));
 	const struct nlattr *info = lb_netlink_inside(data, NFTA_TARGET_INFO);
-	struct xt_connmark_tginfo1 connmark;
 	struct xt_mark_tginfo2 mark;
 	bool marks = false;
 
@@ -155,8 +171,7 @@ static void loopback_target(struct walk *w, uint16_t port, const struct nlattr *
 		marks = !lb_nft_copy(info, &mark, sizeof(mark)) || mark.mark;
 	if (!strcmp(name, "CONNMARK")) {
 		w->found->reads_marks |= !w->at.out;
-		marks = !lb_nft_copy(info, &connmark, sizeof(connmark)) ||
-			connmark.mode != XT_CONNMARK_SAVE;
+		marks = !loopback_only_saves(info, lb_nft_number(data, NFTA_TARGET_REV));
 	}
 	if (marks && w->at.out)
 		loopback_add(&w->found->marked, port);
@@ -186,7 +201,7 @@ static void loopback_expression(struct walk *w, struct reading *r, const char *n
 	} else if (!strcmp(name, "meta") && lb_nft_number(data, NFTA_META_KEY) == NFT_META_MARK) {
 		if (!lb_netlink_inside(data, NFTA_META_SREG))
 			w->found->reads_marks |= !w->at.out;
-		else if (w->at.out)
+		else if (w->at.out && !r->loaded_mark)
 			loopback_add(&w->found->marked, r->port);
 	} else {
 		w->found->needs_conntrack |= ct || !strcmp(name, "connlimit");

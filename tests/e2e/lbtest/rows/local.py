@@ -178,9 +178,11 @@ def zones_and_marks_of_other_packets_cost_nothing(s):
     """The marks in the table `nat` are those of kube-proxy."""
     strict_firewall(s)
     early(s, 'iifname "wg*" ct zone set 5; meta l4proto udp notrack; tcp dport 53 notrack',
-          "oif != lo udp dport 53 notrack; oif != lo meta mark set 1; tcp sport 53 notrack")
+          "oif != lo udp dport 53 notrack; oif != lo meta mark set 1; tcp sport 53 notrack; "
+          "meta mark set meta mark & 0xff")
     s.run("iptables -t nat -A OUTPUT -j MARK --or-mark 0x4000; "
           "iptables -t mangle -A OUTPUT -j MARK --set-xmark 0/0xf0000; "
+          "iptables -t mangle -A OUTPUT -j CONNMARK --save-mark; "
           "iptables -t raw -A OUTPUT -p tcp --dport 54 -j NOTRACK; "
           "iptables -A INPUT -m mark --mark 0x8000/0x8000 -j DROP")
     start(s)
