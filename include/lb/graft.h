@@ -150,7 +150,7 @@ enum {
 	/* Leg 1: this connection has no entry in conntrack, because nothing needs one. The daemon
 	 * sets and clears the flag. */
 	LB_GRAFT_UNCLAIMED = 1 << 18,
-	/* Leg 0: the daemon holds the client's entry in conntrack, and deletes it as soon as the
+	/* Leg 0: the daemon holds the client's entry in conntrack, and ends it as soon as the
 	 * flow is over. It sets and clears the flag. */
 	LB_GRAFT_TRACKED = 1 << 19,
 	/* Leg 1: the client's next SYN came before that, and has got a challenge ACK. */

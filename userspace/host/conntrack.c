@@ -233,7 +233,7 @@ static void conntrack_build_entry(struct request *r, const struct lb_tuple *firs
 }
 
 /*
- * Builds a request to end an entry, if there is one. It is found as in conntrack_build_forget().
+ * Builds two requests that end an entry, if there is one. It is found as in conntrack_build_forget().
  * CLOSE_INIT makes conntrack replace it when a SYN comes, so firewall rules judge that SYN.
  */
 static void conntrack_build_close(struct request *r, const struct lb_tuple *t)
@@ -243,8 +243,11 @@ static void conntrack_build_close(struct request *r, const struct lb_tuple *t)
 	conntrack_begin(r, t->ipv6, IPCTNL_MSG_CT_NEW, 0);
 	conntrack_put_tuple(r, CTA_TUPLE_ORIG, &ours);
 	mnl_attr_put_u32(r->n, CTA_TIMEOUT, htonl(CLOSED_S));
-	mnl_attr_put_u32(r->n, CTA_STATUS, htonl(ASSURED));
 	conntrack_put_liberal(r, TCP_CONNTRACK_TIME_WAIT, IP_CT_TCP_FLAG_CLOSE_INIT);
+	/* The kernel refuses this status for a related connection, and would skip the state too. */
+	conntrack_begin(r, t->ipv6, IPCTNL_MSG_CT_NEW, 0);
+	conntrack_put_tuple(r, CTA_TUPLE_ORIG, &ours);
+	mnl_attr_put_u32(r->n, CTA_STATUS, htonl(ASSURED));
 }
 
 /* Builds a request to make a claim. */
@@ -506,7 +509,7 @@ void lb_conntrack_close_all(const struct lb_tuple *tuples, size_t count)
 {
 	bool stay = conntrack_get_use() == USED &&
 		    __atomic_sub_fetch(&closed_room, (int64_t)count, __ATOMIC_RELAXED) >= 0;
-	REQUEST(r, LB_CONNTRACK_BATCH);
+	REQUEST(r, 2 * LB_CONNTRACK_BATCH);
 
 	for (size_t i = 0; i < count && i < LB_CONNTRACK_BATCH; i++)
 		(stay ? conntrack_build_close : conntrack_build_forget)(&r, &tuples[i]);
