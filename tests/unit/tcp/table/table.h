@@ -69,6 +69,7 @@ struct fixture {
 	int probe_err;
 	/* By leg: number of large probes sent. Every <echo_loss>th one is lost; 0: none. */
 	unsigned int echoes[2], echo_loss[2];
+	bool narrow;    /* the path loses larger echoes than those of the default size */
 	bool queued;    /* their answers come when the test says so */
 	int find_err;   /* result of each lookup in the table */
 	uint32_t found; /* and its value */
@@ -534,6 +535,8 @@ int lb_graft_socket_echo(const struct lb_graft_connection *c, uint32_t seq, uint
 	unsigned int leg = ntohs(c->peer.in4.sin_port) == 80 ? LB_LEG_BACKEND : LB_LEG_CLIENT;
 
 	fx.echoes[leg]++;
+	if (fx.narrow && c->echo_bytes > LB_GRAFT_ECHO_BYTES)
+		return 0;
 	if (fx.echo_loss[leg] && fx.echoes[leg] % fx.echo_loss[leg] == 0)
 		return 0;
 	if (fx.answers[leg]) {

@@ -16,9 +16,14 @@
 /* TCP retransmits after 0.2, 0.6, 1.4 and 3 seconds. */
 #define ASK_AFTER_MS  1500u
 #define LOST_AFTER_MS 4000u
-#define ANSWERS       2u
-#define UNANSWERED    4u
-#define REPEATS_MAX   100u
+/*
+ * A sender that probes the MTU has got through a black hole by then. If the flow still stalls, the
+ * path may have a lower MTU than our large probes, which its sender has learned.
+ */
+#define MODEST_AFTER_MS 30000u
+#define ANSWERS         2u
+#define UNANSWERED      4u
+#define REPEATS_MAX     100u
 /* A network that loses a twentieth in each direction answers them all once in 700 bursts. */
 #define BURST 64u
 /* Further repetitions that must be lost in a network that loses our packets too. */
@@ -94,6 +99,20 @@ static void stall_note_answer(struct lb_graft_stall *s, unsigned int i, uint32_t
 	leg->enough = s->leg[i ^ 1].repeats + (leg->unanswered ? 2 : 1);
 }
 
+/* Whether a peer has answered the small probe, and none of the large ones. */
+static bool stall_loses_large(const struct lb_graft *g, const struct lb_graft_stall *s)
+{
+	for (unsigned int i = 0; i < 2; i++)
+		if (s->leg[i].probes && s->leg[i].enough && stall_answers(g, s, i) < ANSWERS)
+			return true;
+	return false;
+}
+
+static int stall_probe(const struct lb_graft *g, const struct lb_graft_stall *s, unsigned int i)
+{
+	return s->modest ? lb_graft_probe_path(g, i) : lb_graft_probe_mtu(g, i);
+}
+
 /*
  * Finds out why leg <i>'s peer does not acknowledge what the other one sends again. May send a
  * probe.
@@ -117,8 +136,7 @@ static enum lb_graft_stall_cause stall_decide(const struct lb_graft *g, struct l
 		s->told = true;
 		return LB_GRAFT_HOST_SILENT;
 	}
-	if (leg->probes < UINT8_MAX &&
-	    !(came ? lb_graft_probe_mtu(g, i) : lb_graft_probe_peer(g, i)))
+	if (leg->probes < UINT8_MAX && !(came ? stall_probe(g, s, i) : lb_graft_probe_peer(g, i)))
 		leg->probes++;
 	return LB_GRAFT_FLOWS;
 }
@@ -138,6 +156,11 @@ enum lb_graft_stall_cause lb_graft_check_stalled(const struct lb_graft *g, struc
 	}
 	if (stall_has_moved(g, s)) {
 		stall_begin(g, s, now_ms);
+		return LB_GRAFT_FLOWS;
+	}
+	if (!s->modest && now_ms - s->since_ms >= MODEST_AFTER_MS && stall_loses_large(g, s)) {
+		stall_begin(g, s, now_ms);
+		s->modest = true;
 		return LB_GRAFT_FLOWS;
 	}
 	stall_count(g, s);
@@ -167,7 +190,7 @@ void lb_graft_stall_send_burst(const struct lb_graft *g, struct lb_graft_stall *
 
 	s->burst = LB_GRAFT_BURST_SENT;
 	for (unsigned int i = 0; i < BURST && leg->probes < UINT8_MAX; i++)
-		leg->probes += !lb_graft_probe_mtu(g, s->deaf);
+		leg->probes += !stall_probe(g, s, s->deaf);
 }
 
 bool lb_graft_stall_is_proven(const struct lb_graft *g, struct lb_graft_stall *s)

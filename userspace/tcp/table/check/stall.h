@@ -33,6 +33,7 @@ struct lb_graft_stall {
 	bool told;     /* a silent host was reported */
 	uint8_t deaf;  /* the leg whose peer seems to receive only our packets */
 	uint8_t burst; /* enum lb_graft_burst */
+	bool modest;   /* probes have a size that fits every path */
 	struct lb_graft_loss loss;
 };
 

@@ -55,6 +55,21 @@ static void packets_that_are_lost_between_living_hosts_end_the_flow(void **state
 	assert_int_equal(lb_graft_trust_barred(&fx.grafts->trust, fx.now_ns + 61 * SECOND), 0);
 }
 
+static void a_path_that_loses_large_probes_gives_the_sender_time_to_find_its_mtu(void **state)
+{
+	struct lb_graft *g = with_a_question();
+
+	g->leg[LB_LEG_CLIENT].seq_end += 2000;
+	g->leg[LB_LEG_CLIENT].mtu = g->leg[LB_LEG_BACKEND].mtu = 1500;
+	fx.answers[LB_LEG_BACKEND] = fx.narrow = true;
+	repeat(g, false);
+	repeat(g, false);
+	assert_int_equal(fx.lines, 0);
+	repeat(g, false);
+	repeat(g, false);
+	assert_counted_out(LB_REASON_STALLED);
+}
+
 /* The client repeats its request once more after <ms>, and the backend loses every tenth probe. */
 static void repeat_in_a_bad_network(struct lb_graft *g, unsigned int ms)
 {
@@ -259,6 +274,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		TEST(packets_that_are_lost_between_living_hosts_end_the_flow),
+		TEST(a_path_that_loses_large_probes_gives_the_sender_time_to_find_its_mtu),
 		TEST(a_network_that_loses_our_packets_too_gives_the_flow_more_time),
 		TEST(a_full_queue_that_takes_only_small_packets_ends_no_flow),
 		TEST(a_receiver_that_answers_and_takes_nothing_is_waited_for),
