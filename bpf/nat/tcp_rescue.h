@@ -3,9 +3,12 @@
  * Withholds the reset of a backend that has forgotten its handshake: see RESCUE in
  * include/lb/nat.h.
  *
- * No byte may reach two backends. A reset without ACK comes from a host that has no socket for the
- * packet (tcp_v4_send_reset). Had there been one, the backend would have acknowledged the first
- * bytes at once. That ACK might be lost, so a client that has had time to repeat bytes is reset.
+ * A request must not reach two backends. A reset without ACK comes from a host that has no socket
+ * for the packet (tcp_v4_send_reset). Had there been one, the backend would have acknowledged the
+ * first bytes at once. That ACK might be lost, so a client that has repeated bytes is reset.
+ *
+ * A backend that has sent a SYN cookie also resets a segment that overtakes the first one. Its ACK
+ * of the first one then stops the rescue, unless the daemon is quicker than that round trip.
  */
 #ifndef LB_BPF_NAT_TCP_RESCUE_H
 #define LB_BPF_NAT_TCP_RESCUE_H
@@ -36,12 +39,15 @@ __noinline int nat_withholds_reset(const struct packet *p)
 	if (!p || !c || !g || !s)
 		return false;
 	live = *(volatile __u32 *)&s->live;
+	/* The daemon is taking the client. */
+	if (live == (LB_NAT_RECORD | LB_NAT_HELD))
+		return true;
+	if (!lb_nat_is_unanswered(g) || nat_has_repeated(g, s))
+		return false;
 	if (live & LB_NAT_HELD)
-		return !(live & LB_NAT_SLOT) ||
-		       (__s64)(bpf_ktime_get_ns() - s->sent_ns) < NAT_RESCUE_NS;
+		return (__s64)(bpf_ktime_get_ns() - s->sent_ns) < NAT_RESCUE_NS;
 	if (live != open || c->closed || p->f.th.ack || !g->leg[1].ifindex ||
-	    bpf_ntohl(p->f.th.seq) != g->leg[1].seq_end || !lb_nat_is_unanswered(g) ||
-	    nat_has_repeated(g, s))
+	    bpf_ntohl(p->f.th.seq) != g->leg[1].seq_end)
 		return false;
 	n = nat_notice_new(LB_NAT_NOTICE_HELD, entry);
 	if (!n)

@@ -192,7 +192,7 @@ static bool accept_clients(struct lb_acceptor *a)
 		}
 		fd = accept4(a->watch.fd, &client.sa, &len, SOCK_NONBLOCK | SOCK_CLOEXEC);
 		if (fd >= 0) {
-			lb_session_new(a->env, a->rule, fd, &client);
+			lb_session_new(a->env, a->rule, fd, &client, false);
 		} else if (errno == EAGAIN) {
 			accept_resume(a);
 			return false;
@@ -212,7 +212,7 @@ bool lb_accept_admit(struct lb_acceptor *a, int fd, const struct lb_addr *client
 {
 	if (!accept_has_descriptors(a) || accept_set_options(fd))
 		return false;
-	lb_session_new(a->env, a->rule, fd, client);
+	lb_session_new(a->env, a->rule, fd, client, true);
 	return true;
 }
 

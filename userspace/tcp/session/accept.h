@@ -57,7 +57,10 @@ int lb_accept_start(struct lb_acceptor *a, struct lb_flow_env *env, const struct
  * service.
  */
 void lb_accept_drain(struct lb_acceptor *a);
-/* Serves <fd> as if <a> had accepted it. False: it cannot, and the caller still has <fd>. */
+/*
+ * Serves <fd>, which has begun on the path `nat`, as if <a> had accepted it. False: it cannot, and
+ * the caller still has <fd>.
+ */
 bool lb_accept_admit(struct lb_acceptor *a, int fd, const struct lb_addr *client);
 /* With <on>, clients wait in the backlog. */
 void lb_accept_freeze(struct lb_acceptor *a, bool on);

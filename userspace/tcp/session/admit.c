@@ -36,7 +36,7 @@ static bool admit_has_token(struct lb_session *s)
 	enum lb_rate_limit_verdict verdict;
 	uint64_t now_ns = lb_loop_now_ns(s->env->carrier.loop), until_ns;
 
-	if (!limit)
+	if (!limit || s->has_token)
 		return true;
 	verdict = nat ? lb_nat_rate_take(nat, s->rule->index, limit, &s->client, now_ns, &until_ns)
 		      : lb_rate_limit_take(limit, &s->client, now_ns, &until_ns);

@@ -396,7 +396,7 @@ static void session_enlist(struct lb_session *s)
 }
 
 void lb_session_new(struct lb_flow_env *env, const struct lb_rule *rule, int fd,
-		    const struct lb_addr *client)
+		    const struct lb_addr *client, bool has_token)
 {
 	struct lb_counters *counters = lb_account_of(&env->account, rule);
 	struct lb_session *s = session_make(env, rule, client);
@@ -410,6 +410,7 @@ void lb_session_new(struct lb_flow_env *env, const struct lb_rule *rule, int fd,
 		return;
 	}
 	s->accept_ns = s->came_ns;
+	s->has_token = has_token;
 	lb_session_locate(s, fd);
 	session_enlist(s);
 	leg = &s->pair.leg[LB_LEG_CLIENT];

@@ -86,6 +86,7 @@ struct lb_session {
 	uint8_t stage;
 	uint8_t nat_why;     /* enum lb_why: why the connection is not on the path `nat` */
 	bool nat_unanswered; /* the path `nat` got no answer from the backend of this try */
+	bool has_token;      /* see lb_session_new() */
 	bool passed;         /* the admit stage has let it pass */
 	bool routed;         /* the rule had `sni` routes when the session began */
 	bool rechecked;
@@ -100,10 +101,10 @@ struct lb_session {
 
 /*
  * Takes <fd> (a fresh non-blocking connection of <client>) through the stages. Closes it when there
- * is no memory.
+ * is no memory. <has_token>: the client has paid for `rate_limit` on the path `nat`.
  */
 void lb_session_new(struct lb_flow_env *env, const struct lb_rule *rule, int fd,
-		    const struct lb_addr *client);
+		    const struct lb_addr *client, bool has_token);
 
 /*
  * Handles an event of the client in a stage that waits for something else. The client's bytes, and

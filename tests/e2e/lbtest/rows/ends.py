@@ -10,9 +10,10 @@ import struct
 import time
 
 from ..grafting import endpoint
-from ..net import BACKEND, BACKEND_ADDR, CLIENT, LB
+from ..net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB
 from ..process import wait_until
 from ..scene import PORTS
+from ..settling import wait_asleep
 from ..table import Table
 
 table = Table()
@@ -136,16 +137,8 @@ def a_stop_while_the_clients_ack_is_under_way(s):
     assert client.echo() == "reset"
 
 
-def backend_goes_in_the_handshake(family, local, header, returns, s):
-    """The backend closes its listener while the client's ACK is under way."""
-    s.family, side = family, LB if local else BACKEND
-    address = {4: "127.0.0.1", 6: "::1"}[family] if local else BACKEND_ADDR[family]
-    firewall(s, loose=0)
-    s.move_backends(side)
-    s.start(backends=[{"addr": endpoint(address, PORTS[letter]), "max_connections": 1}
-                      for letter in "BA"], balance="first", proxy_protocol=header,
-            client_connection_limit=1)
-    s.warm()
+def outlive_the_listener(s, side, returns):
+    """B closes its listener while the client's ACK is under way."""
     chain(s, CLIENT, "output", "tcp flags == ack drop")
     client = s.connect(asks=False)
     s.servers["B"].close()
@@ -158,6 +151,18 @@ def backend_goes_in_the_handshake(family, local, header, returns, s):
         assert client.echo(50000) == "echo"
     s.close(client)
     assert s.acceleration != "auto" or s.line_of(client)["why"] == "retry"
+
+
+def backend_goes_in_the_handshake(family, local, header, returns, s):
+    s.family, side = family, LB if local else BACKEND
+    address = {4: "127.0.0.1", 6: "::1"}[family] if local else BACKEND_ADDR[family]
+    firewall(s, loose=0)
+    s.move_backends(side)
+    s.start(backends=[{"addr": endpoint(address, PORTS[letter]), "max_connections": 1}
+                      for letter in "BA"], balance="first", proxy_protocol=header,
+            client_connection_limit=1)
+    s.warm()
+    outlive_the_listener(s, side, returns)
     if not returns:
         s.serve("B", side)
     s.expect("B")  # its only slot is free again
@@ -167,6 +172,17 @@ for name, *case in (("stops", 4, False, False, False), ("restarts", 6, False, Tr
                     ("on_this_host_stops", 4, True, True, False)):
     row(functools.partial(backend_goes_in_the_handshake, *case),
         f"a_backend_{name}_in_the_handshake")
+
+
+@row
+def a_backend_restarts_in_the_handshake_of_a_client_with_one_token(s):
+    s.start(backends=[endpoint(BACKEND_ADDR[4], PORTS["B"])])
+    s.warm()
+    s.reload(rate_limit={"connections_per_second": 1})
+    s.settle()
+    s.close(s.connect(source=CLIENT_ADDR[4]))  # for a new lease
+    wait_asleep(s.pid)
+    outlive_the_listener(s, BACKEND, returns=True)
 
 
 @row
