@@ -166,7 +166,7 @@ struct lb_backend {
 	void (*unwatch)(void *watch);
 	uint64_t served_then; /* data of service/backend_set: an earlier lb_backend_served() */
 	uint64_t served_udp;  /* atomic: UDP flows that it has served, see udp/passive.c */
-	uint64_t answered_ns; /* for UDP's worker: when it last sent a datagram to a client */
+	uint64_t answered_ns; /* atomic, for UDP: when it last sent a datagram to a client */
 	/* Data of service/drain while the backend drains, else NULL. Both are atomic. */
 	struct lb_drain *drain;
 	uint64_t drain_until_ms; /* when its flows are cut, lb_clock_ms(); 0: never */

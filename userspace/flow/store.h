@@ -111,8 +111,8 @@ struct lb_flow_store {
 	uint32_t worker;
 };
 
-/* All stores of the daemon: the sessions of each worker, TCP's flow tables, and UDP's. */
-#define LB_FLOW_STORES_MAX (LB_WORKERS_MAX + LB_ROTA_SEATS_MAX + 1)
+/* All stores of the daemon: the sessions of each worker, TCP's flow tables, and UDP's shards. */
+#define LB_FLOW_STORES_MAX (LB_WORKERS_MAX + 2 * LB_ROTA_SEATS_MAX)
 struct lb_flow_stores {
 	struct lb_flow_store *all[LB_FLOW_STORES_MAX];
 	uint32_t count; /* atomic */

@@ -14,10 +14,10 @@
 #include "base/clock.h"
 #include "udp/client_port.h"
 #include "udp/evict.h"
-#include "udp/internal.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
 #include "udp/range.h"
+#include "udp/shard.h"
 
 #define NS_PER_MS 1000000ull
 /* The first visits are spread over this time, so that no iteration has all of them. */
@@ -147,7 +147,7 @@ static const struct lb_rule *adopt_find_rule(const struct adopt *a, const struct
 {
 	if (o->listener && lb_hash_name(o->listener->rule->config->name) == o->hash)
 		return o->listener->rule;
-	lb_list_for_each (node, &a->udp->listeners) {
+	lb_list_for_each (node, &a->udp->common->listeners) {
 		const struct lb_rule *rule =
 			lb_container_of(node, struct lb_udp_listener, node)->rule;
 
@@ -249,20 +249,37 @@ static void adopt_rest(const struct adopt *a, struct lb_udp_entry *e)
 		       (until_ns - lb_loop_now_ns(e->udp->loop)) / NS_PER_MS + LB_UDP_PAUSE_MS);
 }
 
+/* Deals out the local ports. */
+static struct lb_udp *adopt_reader_of(const struct lb_udp *home, uint16_t port)
+{
+	return home->common->shards[port % (home->index + 1)];
+}
+
+/* A flow goes to the reader of its port if it may, so its answers need no letter. */
+static struct lb_udp *adopt_keeper_of(struct lb_udp *home, const struct lb_udp_flow *f)
+{
+	const struct lb_addr own = lb_udp_own_of(f);
+	const struct lb_udp_listener *l = lb_udp_listener_at(home, &own);
+
+	if (!l || l->needs_home || f->from_client)
+		return home;
+	return adopt_reader_of(home, ntohs(f->side[LB_LEG_BACKEND].key.own_port));
+}
+
 static void adopt_entry(struct adopt *a, uint32_t entry)
 {
-	struct lb_udp_entry *e = lb_udp_entry_init(a->udp, entry);
 	struct lb_udp_flow *f = &a->table->flows[entry];
+	struct lb_udp_entry *e;
 	bool is_free = lb_udp_stage_of(lb_udp_state(f)) == LB_UDP_FREE;
 
 	if (!adopt_is_in_use(f)) {
 		if (!is_free)
 			adopt_clear(a, entry);
-		lb_list_append(&a->udp->free, &e->node);
-		lb_count(&a->udp->free_count, 1);
+		lb_udp_entry_set_free(lb_udp_entry_init(a->udp, entry));
 		return;
 	}
-	e->port = lb_udp_ports_adopt(a->udp->ports, ntohs(lb_udp_socket_key(f).own_port));
+	e = lb_udp_entry_init(adopt_keeper_of(a->udp, f), entry);
+	e->port = lb_udp_ports_adopt(e->udp->ports, ntohs(lb_udp_socket_key(f).own_port));
 	if (f->from_client)
 		lb_udp_client_port_adopt(e);
 	if (lb_udp_stage_of(lb_udp_state(f)) == LB_UDP_RESTING)
@@ -273,19 +290,30 @@ static void adopt_entry(struct adopt *a, uint32_t entry)
 		a->result->ended++;
 }
 
+/* Halts workers that have not been asked before. */
+static struct lb_udp *adopt_halt(struct lb_udp *home)
+{
+	home->common->others_run = true;
+	return lb_udp_halt(home);
+}
+
 void lb_udp_add_ports(struct lb_udp *u, const struct lb_udp_port_fd *ports, uint32_t count)
 {
-	for (uint32_t i = 0; i < count; i++)
-		if (!lb_udp_ports_add(u->ports, ports[i]) && u->by_port[ports[i].number])
-			lb_udp_ports_find(u->ports, ports[i].number)->yielded = true;
+	LB_AUTO(lb_udp_go_on) struct lb_udp *home = adopt_halt(u);
+
+	for (const struct lb_udp_port_fd *p = ports; p < ports + count; p++)
+		if (!lb_udp_ports_add(adopt_reader_of(home, p->number)->ports, *p) &&
+		    u->common->by_port[p->number])
+			lb_udp_ports_find(u->ports, p->number)->yielded = true;
 }
 
 void lb_udp_adopt(struct lb_udp *u, struct lb_udp_adoption *adoption)
 {
-	struct adopt a = {u, &u->opts.table, adoption, lb_clock_ns(), {{0}}};
+	LB_AUTO(lb_udp_go_on) struct lb_udp *home = adopt_halt(u);
+	struct adopt a = {home, &u->opts.table, adoption, lb_clock_ns(), {{0}}};
 
 	/* What the earlier daemon's witness has taken from a listener was no overflow. */
-	lb_list_for_each (node, &u->listeners) {
+	lb_list_for_each (node, &u->common->listeners) {
 		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
 
 		l->overflows = lb_udp_overflows_of(l->socket.fd);
@@ -299,7 +327,8 @@ void lb_udp_adopt(struct lb_udp *u, struct lb_udp_adoption *adoption)
 	for (uint32_t i = 0; i < OWNERS; i++)
 		lb_pool_put(&a.owners[i].backend);
 	lb_udp_client_port_sweep(u);
-	lb_udp_evict_adopt(u);
+	lb_udp_for_each_shard (s, u)
+		lb_udp_evict_adopt(s);
 	lb_udp_resume(u);
 }
 
@@ -307,38 +336,46 @@ void lb_udp_adopt(struct lb_udp *u, struct lb_udp_adoption *adoption)
 
 static void adopt_hold_datagrams(struct lb_udp *u, int times)
 {
-	lb_timer_stop(u->loop, &u->caught_up);
-	lb_list_for_each (node, &u->listeners)
+	lb_timer_stop(u->loop, &u->common->caught_up);
+	lb_list_for_each (node, &u->common->listeners)
 		lb_udp_socket_hold(lb_container_of(node, struct lb_udp_listener, node)->socket,
 				   times);
 }
 
 static void adopt_on_caught_up(struct lb_timer *t)
 {
-	adopt_hold_datagrams(lb_container_of(t, struct lb_udp, caught_up), 1);
+	adopt_hold_datagrams(lb_container_of(t, struct lb_udp_common, caught_up)->shards[0]->home,
+			     1);
 }
 
 void lb_udp_pause(struct lb_udp *u)
 {
+	LB_UDP_HALTED(u);
+
 	lb_udp_close_flow_sockets(u, 0);
-	lb_udp_offload_flush(u);
+	lb_udp_settle(u);
 	lb_udp_close_stocks(u);
-	u->paused = true;
+	lb_udp_for_each_shard (s, u)
+		s->paused = true;
 	lb_udp_ports_pause(u->ports, true);
 }
 
 void lb_udp_resume(struct lb_udp *u)
 {
-	u->paused = false;
-	lb_timer_stop(u->loop, &u->caught_up);
-	lb_timer_init(&u->caught_up, adopt_on_caught_up);
-	lb_timer_start(u->loop, &u->caught_up, HOLD_MS);
+	LB_UDP_HALTED(u);
+
+	lb_udp_for_each_shard (s, u)
+		s->paused = false;
+	lb_timer_stop(u->loop, &u->common->caught_up);
+	lb_timer_init(&u->common->caught_up, adopt_on_caught_up);
+	lb_timer_start(u->loop, &u->common->caught_up, HOLD_MS);
 	lb_udp_offload_start(u);
 	lb_udp_ports_offer(u->ports, false);
 	lb_udp_range_offer_outlets(u, false);
 	lb_udp_ports_pause(u->ports, false);
-	lb_udp_sweep(u);
-	lb_list_for_each (node, &u->listeners)
+	lb_udp_for_each_shard (s, u)
+		lb_udp_sweep(s);
+	lb_list_for_each (node, &u->common->listeners)
 		lb_udp_watch_resume(u->loop,
 				    &lb_container_of(node, struct lb_udp_listener, node)->watch);
 }
@@ -372,10 +409,14 @@ static void adopt_forget(struct lb_udp_entry *e)
 
 void lb_udp_leave(struct lb_udp *u)
 {
+	LB_UDP_HALTED(u);
+
 	lb_udp_hand_listeners(u, adopt_no_rule, NULL, NULL);
 	for (uint32_t i = 0; i < u->opts.table.meta->entries && u->entries[i].udp; i++)
 		adopt_forget(&u->entries[i]);
-	lb_udp_offload_stop(u);
 	lb_udp_range_close_outlets(u);
-	lb_udp_ports_close_all(u->ports);
+	lb_udp_for_each_shard (s, u) {
+		lb_udp_offload_stop(s);
+		lb_udp_ports_close_all(s->ports);
+	}
 }

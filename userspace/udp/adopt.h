@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * How UDP flows go from one daemon to the next. Only a daemon that serves writes the table and
- * reads the sockets. The worker's thread only.
+ * reads the sockets. As in udp.h, <u> is the last worker's shard.
  *
  *                   lb_udp_adopt()           lb_udp_pause()           lb_udp_leave()
  *     made, paused ---------------> serves ----------------> paused ---------------> has nothing
@@ -22,7 +22,7 @@ struct lb_udp_adoption {
 	uint32_t damaged; /* entries that made no sense */
 };
 
-/* Takes the <count> sockets that the previous daemon has handed over. <u> stays paused. */
+/* Takes <count> sockets of the previous daemon. <u> stays paused, and all workers must run. */
 void lb_udp_add_ports(struct lb_udp *u, const struct lb_udp_port_fd *ports, uint32_t count);
 /* Takes over all that the table holds, and begins to serve. The listeners must be started. */
 void lb_udp_adopt(struct lb_udp *u, struct lb_udp_adoption *a);

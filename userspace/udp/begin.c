@@ -15,9 +15,10 @@
 #include "rule/refusal.h"
 #include "udp/client_port.h"
 #include "udp/evict.h"
-#include "udp/internal.h"
+#include "udp/lane.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
+#include "udp/shard.h"
 
 /* Most backends that a client passes because they have no port or route for it. */
 #define PASSED_MAX 64u
@@ -31,12 +32,39 @@ struct begin {
 	LB_FLOW_SLOTS(rule);
 	struct lb_udp_entry *entry;
 	enum lb_reason reason; /* why it has not got further */
+	struct lb_udp *onward; /* the shard that has to go on with it */
 };
 
 static bool begin_refuse(struct begin *b, enum lb_reason reason)
 {
 	b->reason = reason;
 	return false;
+}
+
+/* --- other shards ----------------------------------------------------------------------------- */
+
+static bool begin_pass_on(struct begin *b, struct lb_udp *to)
+{
+	b->onward = to;
+	return false;
+}
+
+/*
+ * Passes the client on if another shard can free an entry, or with <key> a port between its
+ * addresses. Returns whether there is one.
+ */
+static bool begin_finds_room_elsewhere(struct begin *b, const struct lb_udp_key *key)
+{
+	const struct lb_udp_question *q = b->client->question;
+
+	if (!q || q->listener->needs_home)
+		return false;
+	lb_udp_for_each_shard (s, b->udp) {
+		if (s != b->udp && lb_udp_lane_may_pass(q->lane, s) &&
+		    (lb_udp_evict_has_any(s, key) || lb_udp_has_stocks(s)))
+			b->onward = s;
+	}
+	return b->onward;
 }
 
 /* --- admission -------------------------------------------------------------------------------- */
@@ -54,7 +82,7 @@ static bool begin_admit(struct begin *b)
 
 	if (!lb_slots_take_client(&b->slots, &c->addr, now_ns))
 		return begin_refuse(b, LB_REASON_CLIENT_LIMIT);
-	if (rate && !c->history &&
+	if (rate && !c->history && !(c->question && c->question->has_paid) &&
 	    lb_rate_limit_take(rate, &c->addr, now_ns, &until_ns) != LB_RATE_LIMIT_TAKEN)
 		return begin_refuse(b, LB_REASON_RATE_LIMITED);
 	return lb_slots_take_rule(&b->slots) || begin_refuse(b, LB_REASON_RULE_LIMIT);
@@ -84,7 +112,9 @@ static bool begin_select(struct begin *b)
 
 	if (__atomic_load_n(&rule->pool->keeps_clients, __ATOMIC_RELAXED))
 		ask.origin = begin_origin(b);
-	if (!ask.tried_count)
+	if (!ask.tried_count && b->client->question)
+		ask.selected = b->client->question->selected;
+	if (!ask.tried_count && !ask.selected)
 		ask.selected = lb_udp_take_turn(b->udp, rule);
 	b->backend = lb_select_take(rule->select, &ask, &full);
 	if (!b->backend && full)
@@ -138,32 +168,36 @@ static bool begin_draw_own_port(struct begin *b)
 	struct lb_udp_key *key = &lb_udp_flow_of(b->entry)->side[LB_LEG_BACKEND].key;
 	struct lb_source *sources[LB_SOURCES_MAX];
 	struct lb_udp_key keys[LB_SOURCES_MAX];
+	uint32_t entry = lb_udp_number(b->entry);
 	uint32_t count =
 		lb_sources_list(__atomic_load_n(&b->backend->sources, __ATOMIC_ACQUIRE), sources);
 
 	for (uint32_t i = 0; i < count; i++) {
-		const struct lb_addr *own = lb_udp_source_address(b->udp, b->backend, sources[i]);
+		const struct lb_addr own = lb_udp_source_address(b->udp, b->backend, sources[i]);
 
-		if (!own->sa.sa_family) {
+		if (!own.sa.sa_family) {
 			lb_failed_tries_log(b->rule->config->name, b->backend, LB_TRY_UNREACHABLE,
 					    "this host has no route to it", 1);
 			lb_account_failed(b->udp->opts.account, b->rule, b->backend, 1);
 			return begin_refuse(b, LB_REASON_CONNECT_FAILED);
 		}
-		*key = begin_backend_key(b, own);
-		b->entry->port = lb_udp_ports_draw(b->udp->ports, key);
+		*key = begin_backend_key(b, &own);
+		b->entry->port = lb_udp_ports_draw(b->udp->ports, key, entry);
 		if (!b->entry->port && lb_udp_withdraw(b->udp))
-			b->entry->port = lb_udp_ports_draw(b->udp->ports, key);
+			b->entry->port = lb_udp_ports_draw(b->udp->ports, key, entry);
 		if (b->entry->port)
 			return true;
 		keys[i] = *key;
 	}
 	for (uint32_t i = 0; i < count; i++) {
 		*key = keys[i];
-		b->entry->port = lb_udp_evict_for_port(b->udp, key);
+		b->entry->port = lb_udp_evict_for_port(b->udp, key, entry);
 		if (b->entry->port)
 			return true;
 	}
+	for (uint32_t i = 0; i < count; i++)
+		if (begin_finds_room_elsewhere(b, &keys[i]))
+			return false;
 	return begin_lacks_port(b);
 }
 
@@ -174,9 +208,9 @@ static bool begin_draw_client_port(struct begin *b)
 	*key = begin_backend_key(b, &b->origin.addr);
 	if (lb_udp_client_port_inherit(b->entry, &b->client->key))
 		return true;
-	b->entry->port = lb_udp_ports_draw(b->udp->ports, key);
+	b->entry->port = lb_udp_ports_draw(b->udp->ports, key, LB_UDP_NO_ENTRY);
 	if (!b->entry->port)
-		b->entry->port = lb_udp_evict_for_port(b->udp, key);
+		b->entry->port = lb_udp_evict_for_port(b->udp, key, LB_UDP_NO_ENTRY);
 	if (!b->entry->port)
 		return begin_lacks_port(b);
 	if (!lb_udp_client_port_take(b->entry, b->client->key.peer_port))
@@ -195,7 +229,9 @@ static bool begin_draw_port(struct begin *b)
 		from = lb_origin_choose(begin_origin(b), b->backend, lb_loop_now_ns(b->udp->loop));
 	if (from == LB_FROM_NOWHERE)
 		return begin_refuse(b, LB_REASON_NO_SOURCE);
-	return from == LB_FROM_CLIENT ? begin_draw_client_port(b) : begin_draw_own_port(b);
+	if (from != LB_FROM_CLIENT)
+		return begin_draw_own_port(b);
+	return b->udp == b->udp->home ? begin_draw_client_port(b) : begin_pass_on(b, b->udp->home);
 }
 
 /* Finds a backend with a port. The first to be tried is b->backend, if there is one. */
@@ -206,6 +242,8 @@ static bool begin_find_backend(struct begin *b)
 
 		if (begin_draw_port(b))
 			return true;
+		if (b->onward)
+			break;
 		lb_slots_release_backend(&b->slots);
 		if (lb_tried_add(b->tried, id))
 			break;
@@ -241,7 +279,7 @@ static bool begin_fill(struct begin *b)
 	if (!b->entry && lb_udp_evict_for_entry(b->udp))
 		b->entry = lb_udp_entry_take(b->udp);
 	if (!b->entry)
-		return begin_refuse(b, LB_REASON_FULL);
+		return !begin_finds_room_elsewhere(b, NULL) && begin_refuse(b, LB_REASON_FULL);
 	if (!begin_find_backend(b))
 		return false;
 	f = lb_udp_flow_of(b->entry);
@@ -250,7 +288,8 @@ static bool begin_fill(struct begin *b)
 	f->answers = config->udp.answers == LB_ANSWERS_ANY ? 0 : config->udp.answers;
 	f->rule = lb_hash_name(config->name);
 	f->begin_ns = f->side[LB_LEG_CLIENT].last_ns = lb_loop_now_ns(b->udp->loop);
-	if (!lb_udp_table_link(table, LB_LEG_BACKEND, lb_udp_number(b->entry)) ||
+	if ((f->from_client &&
+	     !lb_udp_table_link(table, LB_LEG_BACKEND, lb_udp_number(b->entry))) ||
 	    !lb_udp_table_link(table, LB_LEG_CLIENT, lb_udp_number(b->entry)))
 		return begin_refuse(b, LB_REASON_FULL);
 	return true;
@@ -276,6 +315,18 @@ static void begin_count(struct begin *b)
 	lb_account_open(b->udp->opts.account, b->rule, 1);
 }
 
+static void begin_log_refusal(const struct begin *b, const struct lb_flow_record *r)
+{
+	struct lb_account *account = b->udp->opts.account;
+	const struct lb_refusal_lines of_tcp = account->refusals;
+	LB_UDP_LOCKED(&b->udp->common->refusals_lock);
+
+	account->refusals = b->udp->common->refusals;
+	lb_account_end(account, b->client->rule, NULL, r);
+	b->udp->common->refusals = account->refusals;
+	account->refusals = of_tcp;
+}
+
 static void begin_give_up(struct begin *b)
 {
 	const struct lb_udp_client *c = b->client;
@@ -290,20 +341,28 @@ static void begin_give_up(struct begin *b)
 		.id = lb_flow_id(&c->addr, lb_loop_now_ns(b->udp->loop)),
 	};
 
+	if (b->onward && b->backend && c->question)
+		c->question->selected = b->backend->id;
 	if (b->entry)
 		lb_udp_entry_give_back(b->entry);
 	lb_slots_release(&b->slots, &c->addr);
+	if (b->onward)
+		return;
 	lb_udp_warn_refused(b->udp, c->rule, b->reason);
 	begin_count(b);
-	lb_account_end(b->udp->opts.account, c->rule, NULL, &r);
+	begin_log_refusal(b, &r);
 }
 
 /* Returns the client's open flow. One that may not go on is ended first. */
-static struct lb_udp_entry *begin_find(const struct begin *b, const struct lb_udp_key *key)
+static struct lb_udp_entry *begin_find(struct begin *b, const struct lb_udp_key *key)
 {
-	struct lb_udp_entry *e = lb_udp_find(b->udp, LB_LEG_CLIENT, key);
+	uint32_t entry = lb_udp_table_find(&b->udp->opts.table, LB_LEG_CLIENT, key);
+	struct lb_udp_entry *e = lb_udp_kept(b->udp, entry);
 	enum lb_reason reason = LB_REASON_DRAINED;
 
+	/* The kernel has begun a flow while the datagram was on its way. */
+	if (!e && entry != LB_UDP_NO_ENTRY && b->udp != b->udp->home)
+		b->onward = b->udp->home;
 	if (!e || (e->rule == b->rule && !lb_udp_lost_backend(e, &reason)))
 		return e;
 	lb_udp_end(e, reason, 0);
@@ -317,8 +376,10 @@ static bool begin_look(struct begin *b, struct lb_udp_entry **ret)
 
 	if (!b->rule->config->udp.per_datagram) {
 		*ret = begin_find(b, &b->client->key);
-		return *ret || begin_is_allowed(b);
+		return *ret || (!b->onward && begin_is_allowed(b));
 	}
+	if (b->udp != b->udp->home)
+		return begin_pass_on(b, b->udp->home);
 	if (!begin_is_allowed(b) || !begin_select(b))
 		return false;
 	key = begin_key(b);
@@ -335,6 +396,8 @@ static struct lb_udp_entry *begin_flow(struct begin *b, struct lb_udp_history **
 	if (begin_look(b, &e) && (e || begin_admit(b))) {
 		if (e)
 			return e;
+		if (b->client->question)
+			b->client->question->has_paid = true;
 		lb_slots_hold_sticky(&b->slots, &b->client->addr, NULL);
 		begin_pass_suspect(b);
 		if (begin_fill(b)) {
@@ -361,6 +424,7 @@ struct lb_udp_entry *lb_udp_flow_for(struct lb_udp *u, struct lb_udp_client *c)
 	struct lb_udp_entry *e = begin_flow(&b, &c->history);
 
 	lb_udp_unlock_client(&lock);
+	c->onward = b.onward;
 	lb_tried_clear(&tried);
 	lb_udp_history_free(&c->history);
 	return e;

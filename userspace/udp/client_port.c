@@ -10,15 +10,16 @@
 #include "base/cleanup.h"
 #include "host/networks.h"
 #include "kernel/steer/steer.h"
-#include "udp/offload/offload.h"
 
 /* --- flows with two ports, by the socket's ---------------------------------------------------- */
 
-/* Returns the link that leads to the entry with <key>, or else the last of its chain. */
-static struct lb_udp_entry **client_port_link_to(struct lb_udp *u, const struct lb_udp_key *key)
+/* Returns the link to the entry with <key>, or else the last of its chain. Under the lock. */
+static struct lb_udp_entry **client_port_link_to(const struct lb_udp *u,
+						 const struct lb_udp_key *key)
 {
 	uint64_t hash = lb_udp_hash(key, u->opts.table.meta->secret);
-	struct lb_udp_entry **link = &u->translated[hash % LB_ARRAY_SIZE(u->translated)];
+	struct lb_udp_entry **link =
+		&u->common->translated[hash % LB_ARRAY_SIZE(u->common->translated)];
 
 	for (; *link; link = &(*link)->next_translated) {
 		const struct lb_udp_key its = lb_udp_socket_key(lb_udp_flow_of(*link));
@@ -32,40 +33,50 @@ static struct lb_udp_entry **client_port_link_to(struct lb_udp *u, const struct 
 static void client_port_link(struct lb_udp_entry *e)
 {
 	const struct lb_udp_key key = lb_udp_socket_key(lb_udp_flow_of(e));
+	LB_UDP_LOCKED(&e->udp->common->lock);
 
 	if (!lb_udp_flow_of(e)->socket_port)
 		return;
 	*client_port_link_to(e->udp, &key) = e;
-	e->udp->translated_count++;
+	__atomic_fetch_add(&e->udp->common->translated_count, 1, __ATOMIC_RELAXED);
 }
 
 static void client_port_unlink(struct lb_udp_entry *e)
 {
 	const struct lb_udp_key key = lb_udp_socket_key(lb_udp_flow_of(e));
+	LB_UDP_LOCKED(&e->udp->common->lock);
 	struct lb_udp_entry **link = client_port_link_to(e->udp, &key);
 
 	if (*link != e)
 		return;
 	*link = LB_TAKE_PTR(e->next_translated);
-	e->udp->translated_count--;
+	__atomic_fetch_sub(&e->udp->common->translated_count, 1, __ATOMIC_RELAXED);
 }
 
-static struct lb_udp_entry *client_port_find(struct lb_udp *u, const struct lb_udp_key *key)
+static uint32_t client_port_find(const struct lb_udp *u, const struct lb_udp_key *key)
 {
-	return u->translated_count ? *client_port_link_to(u, key) : NULL;
+	if (__atomic_load_n(&u->common->translated_count, __ATOMIC_RELAXED)) {
+		LB_UDP_LOCKED(&u->common->lock);
+		const struct lb_udp_entry *e = *client_port_link_to(u, key);
+
+		if (e)
+			return lb_udp_number(e);
+	}
+	return LB_UDP_NO_ENTRY;
 }
 
-struct lb_udp_entry *lb_udp_find_at_socket(struct lb_udp *u, const struct lb_udp_key *key)
+uint32_t lb_udp_entry_at_socket(const struct lb_udp *u, const struct lb_udp_key *key)
 {
-	struct lb_udp_entry *e = lb_udp_find(u, LB_LEG_BACKEND, key);
+	uint32_t entry = lb_udp_table_find(&u->opts.table, LB_LEG_BACKEND, key);
 
-	/* During an adoption, <e> may not be initialized yet. */
-	return e && !u->opts.table.flows[e - u->entries].socket_port ? e : client_port_find(u, key);
+	if (entry != LB_UDP_NO_ENTRY && !u->opts.table.flows[entry].socket_port)
+		return entry;
+	return client_port_find(u, key);
 }
 
 bool lb_udp_client_port_hides(void *arg, const struct lb_udp_key *key)
 {
-	return client_port_find(arg, key);
+	return client_port_find(arg, key) != LB_UDP_NO_ENTRY;
 }
 
 /* --- steering --------------------------------------------------------------------------------- */
@@ -206,13 +217,11 @@ bool lb_udp_client_port_follow(struct lb_udp_entry *e)
 		return true;
 	if (client_port_is_local(e))
 		return false;
-	lb_udp_offload_end_check(e);
-	/* Questions that are under way still need the old port's translation. */
-	lb_udp_outboxes_wait(e->udp->outboxes, e->marks[LB_LEG_CLIENT]);
+	e->check = LB_UDP_NO_CHECK;
 	lb_udp_client_port_return(e);
 	lb_udp_ports_leave(&e->port, &key, true);
 	e->renew_ms = 0;
-	e->port = lb_udp_ports_draw(e->udp->ports, &key);
+	e->port = lb_udp_ports_draw(e->udp->ports, &key, LB_UDP_NO_ENTRY);
 	if (e->port && client_port_start(e, f->side[LB_LEG_BACKEND].key.own_port))
 		lb_udp_ports_leave(&e->port, &key, true);
 	return e->port;
@@ -226,10 +235,10 @@ void lb_udp_client_port_adopt(struct lb_udp_entry *e)
 	struct lb_udp_key key = lb_udp_socket_key(f);
 
 	/* The backend does not see the socket's port, so another will do if that one is taken. */
-	if (f->socket_port && lb_udp_find_at_socket(e->udp, &key))
+	if (f->socket_port && lb_udp_entry_at_socket(e->udp, &key) != LB_UDP_NO_ENTRY)
 		lb_udp_ports_leave(&e->port, &key, true);
 	if (f->socket_port && !e->port)
-		e->port = lb_udp_ports_draw(e->udp->ports, &key);
+		e->port = lb_udp_ports_draw(e->udp->ports, &key, LB_UDP_NO_ENTRY);
 	if (e->port && client_port_start(e, f->side[LB_LEG_BACKEND].key.own_port))
 		lb_udp_ports_leave(&e->port, &key, true);
 }

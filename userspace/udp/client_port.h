@@ -26,8 +26,16 @@ static inline struct lb_udp_key lb_udp_socket_key(const struct lb_udp_flow *f)
 	return key;
 }
 
-/* Returns the entry whose lb_udp_socket_key() is <key>; NULL: there is none. */
-struct lb_udp_entry *lb_udp_find_at_socket(struct lb_udp *u, const struct lb_udp_key *key);
+/* Returns the entry of any shard whose lb_udp_socket_key() is <key>, or LB_UDP_NO_ENTRY. */
+uint32_t lb_udp_entry_at_socket(const struct lb_udp *u, const struct lb_udp_key *key);
+
+/* Returns that entry if <u> keeps it, else NULL. */
+static inline struct lb_udp_entry *lb_udp_find_at_socket(struct lb_udp *u,
+							 const struct lb_udp_key *key)
+{
+	return lb_udp_kept(u, lb_udp_entry_at_socket(u, key));
+}
+
 /* Whether a flow with two ports has the lb_udp_socket_key() <key>. <arg> is the struct lb_udp. */
 bool lb_udp_client_port_hides(void *arg, const struct lb_udp_key *key);
 

@@ -9,8 +9,8 @@
 #include <lb/flow.h>
 
 #include "base/cleanup.h"
-#include "udp/internal.h"
 #include "udp/nat/prepare.h"
+#include "udp/shard.h"
 
 /* So long a question may wait for its answer. After that most clients ask again. */
 #define QUESTION_NS 1000000000ull
@@ -68,32 +68,51 @@ static void drain_on_timer(struct lb_timer *t)
 	lb_timer_start(u->loop, t, lb_flow_slice(&u->drain_at) ? 0 : LB_UDP_DRAIN_LOOK_MS);
 }
 
-void lb_udp_drain(struct lb_udp *u)
+static void drain_begin(struct lb_udp *u)
 {
-	if (u->stop_ns)
-		return;
-	lb_udp_close_stocks(u);
-	u->stop_ns = lb_loop_now_ns(u->loop);
-	lb_udp_listeners_leave_group(u);
 	u->drain_at =
 		(struct lb_flow_cursor){.store = &u->store, .visitor.visit = drain_visit_flow};
 	lb_timer_init(&u->drain, drain_on_timer);
 	drain_on_timer(&u->drain);
 }
 
-bool lb_udp_finish(struct lb_udp *u)
+void lb_udp_drain(struct lb_udp *u)
 {
-	if (!u->stop_ns || u->paused)
-		return true;
-	if (!u->finish_ns) {
-		lb_udp_listeners_refuse_questions(u);
-		u->finish_ns = lb_loop_now_ns(u->loop);
-	}
+	LB_UDP_HALTED(u);
+
+	if (u->stop_ns)
+		return;
+	lb_udp_close_stocks(u);
+	lb_udp_for_each_shard (s, u)
+		s->stop_ns = lb_loop_now_ns(u->loop);
+	lb_udp_listeners_leave_group(u);
+	lb_udp_for_each_shard (s, u)
+		drain_begin(s);
+}
+
+static bool drain_awaits_answers(const struct lb_udp *u)
+{
 	for (struct lb_list *node = u->open.prev; node != &u->open; node = node->prev) {
 		const struct lb_udp_entry *e = lb_container_of(node, struct lb_udp_entry, node);
 
-		if (lb_udp_counts_answers(e->rule) && lb_udp_is_needed(e, u->finish_ns))
-			return false;
+		if (lb_udp_counts_answers(e->rule) && lb_udp_is_needed(e, u->common->finish_ns))
+			return true;
 	}
+	return false;
+}
+
+bool lb_udp_finish(struct lb_udp *u)
+{
+	LB_UDP_HALTED(u);
+
+	if (!u->stop_ns || u->paused)
+		return true;
+	if (!u->common->finish_ns) {
+		lb_udp_listeners_refuse_questions(u);
+		u->common->finish_ns = lb_loop_now_ns(u->loop);
+	}
+	lb_udp_for_each_shard (s, u)
+		if (drain_awaits_answers(s))
+			return false;
 	return true;
 }

@@ -9,7 +9,7 @@
 
 #include "base/cleanup.h"
 #include "udp/keep_tracked.h"
-#include "udp/offload/offload.h"
+#include "udp/shard.h"
 
 #define NS_PER_MS 1000000ull
 /* An answered flow must be silent for this time. That is usually found at its second visit. */
@@ -37,6 +37,8 @@ struct lb_udp_evict {
 	struct lb_list flows;    /* lb_udp_entry.evictable, oldest first */
 	struct lb_timer for_tcp; /* runs while TCP is short of descriptors and <flows> has any */
 	struct evict_pair *pairs[BUCKETS];
+	/* The number of pairs: all, and by bucket. Other shards read them. */
+	uint64_t pairs_count, pairs_in[BUCKETS];
 };
 
 /* --- which flows ------------------------------------------------------------------------------ */
@@ -75,13 +77,30 @@ static bool evict_is_allowed(const struct lb_udp_entry *e)
 
 /* --- the queues ------------------------------------------------------------------------------- */
 
+static uint32_t evict_bucket_of(const struct lb_udp *u, struct lb_udp_key key)
+{
+	key.own_port = 0;
+	return lb_udp_hash(&key, u->opts.table.meta->secret) % BUCKETS;
+}
+
+bool lb_udp_evict_has_any(const struct lb_udp *u, const struct lb_udp_key *key)
+{
+	return lb_count_read(key ? &u->evict->pairs_in[evict_bucket_of(u, *key)]
+				 : &u->evict->pairs_count);
+}
+
+static void evict_count_pair(const struct lb_udp *u, const struct evict_pair *pair, uint64_t more)
+{
+	lb_count(&u->evict->pairs_in[evict_bucket_of(u, pair->key)], more);
+	lb_count(&u->evict->pairs_count, more);
+}
+
 /* Returns the pointer to the pair of <key>, or the NULL at the end of its bucket. */
 static struct evict_pair **evict_find_pair(const struct lb_udp *u, struct lb_udp_key key)
 {
-	struct evict_pair **at;
+	struct evict_pair **at = &u->evict->pairs[evict_bucket_of(u, key)];
 
 	key.own_port = 0;
-	at = &u->evict->pairs[lb_udp_hash(&key, u->opts.table.meta->secret) % BUCKETS];
 	while (*at && !lb_udp_key_equal(&(*at)->key, &key))
 		at = &(*at)->next;
 	return at;
@@ -99,6 +118,7 @@ static void evict_enqueue(struct lb_udp_entry *e)
 		(*at)->key = *key;
 		(*at)->key.own_port = 0;
 		lb_list_init(&(*at)->flows);
+		evict_count_pair(e->udp, *at, 1);
 	}
 	lb_list_append(&(*at)->flows, &e->evictable_in_pair);
 	lb_list_append(&e->udp->evict->flows, &e->evictable);
@@ -119,6 +139,7 @@ void lb_udp_evict_spare(struct lb_udp_entry *e)
 		struct evict_pair *pair = lb_container_of(neighbour, struct evict_pair, flows);
 
 		*evict_find_pair(e->udp, pair->key) = pair->next;
+		evict_count_pair(e->udp, pair, (uint64_t)-1);
 		free(pair);
 	}
 	if (lb_list_empty(&e->udp->evict->flows))
@@ -192,23 +213,40 @@ bool lb_udp_evict_for_entry(struct lb_udp *u)
 	return false;
 }
 
-struct lb_udp_port *lb_udp_evict_for_port(struct lb_udp *u, struct lb_udp_key *key)
+struct lb_udp_port *lb_udp_evict_for_port(struct lb_udp *u, struct lb_udp_key *key, uint32_t entry)
 {
 	for (uint32_t i = 0; i < LOOKS_MAX; i++) {
 		const struct evict_pair *pair = *evict_find_pair(u, *key);
 		struct lb_udp_entry *e;
-		struct lb_udp_port *port;
+		struct lb_udp_port *port = NULL;
+		uint16_t number;
 
 		if (!pair)
 			break;
 		e = lb_container_of(pair->flows.next, struct lb_udp_entry, evictable_in_pair);
-		port = e->port;
-		if (!lb_udp_port_may_be_drawn(port))
+		number = e->port->number;
+		if (!lb_udp_port_may_be_drawn(e->port))
 			lb_udp_evict_spare(e);
-		else if (evict_flow(e) && lb_udp_port_draw_again(port, key))
+		else if (evict_flow(e))
+			port = lb_udp_ports_draw_again(u->ports, number, key, entry);
+		if (port)
 			return port;
 	}
 	return NULL;
+}
+
+static bool evict_on_letter(struct lb_udp *u, struct lb_udp_letter *l)
+{
+	lb_udp_ports_trim_soon(u->ports);
+	return true;
+}
+
+static void evict_close_port(struct lb_udp *u, uint16_t number)
+{
+	struct lb_udp *reader = lb_udp_ports_close_unused(u->ports, number);
+
+	if (reader)
+		(void)lb_udp_post(u, reader, &(struct lb_udp_letter){.fn = evict_on_letter});
 }
 
 static void evict_on_step_for_tcp(struct lb_timer *t)
@@ -216,10 +254,10 @@ static void evict_on_step_for_tcp(struct lb_timer *t)
 	struct lb_udp_evict *v = lb_container_of(t, struct lb_udp_evict, for_tcp);
 	struct lb_udp *u = v->udp;
 
-	lb_udp_offload_flush(u);
+	lb_udp_flush(u);
 	for (uint32_t i = 0; !u->paused && !lb_list_empty(&v->flows); i++) {
 		struct lb_udp_entry *e = evict_oldest(v);
-		struct lb_udp_port *port = e->port;
+		uint16_t number = e->port->number;
 
 		if (!lb_fd_budget_wants_ports(u->opts.fds) || !lb_udp_ports_may_close(u->ports))
 			return;
@@ -228,7 +266,7 @@ static void evict_on_step_for_tcp(struct lb_timer *t)
 			return;
 		}
 		if (evict_flow(e))
-			lb_udp_port_close_unused(port);
+			evict_close_port(u, number);
 	}
 }
 

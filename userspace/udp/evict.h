@@ -2,7 +2,7 @@
 /*
  * Ends idle flows that had a single exchange, when ports, descriptors or the table run out. The
  * visits queue such flows, so finding the oldest needs no search. A queued flow has been silent for
- * `udp.rest_ms`, so its port needs no further rest.
+ * `udp.rest_ms`, so its port needs no further rest. Each shard evicts only its own flows.
  */
 #ifndef LB_UDP_EVICT_H
 #define LB_UDP_EVICT_H
@@ -24,6 +24,11 @@ void lb_udp_evict_spare(struct lb_udp_entry *e);
 /* Frees an entry of the table. False: no flow may be evicted. */
 bool lb_udp_evict_for_entry(struct lb_udp *u);
 /* Like lb_udp_ports_draw(), but it takes the port of a flow between the same addresses. */
-struct lb_udp_port *lb_udp_evict_for_port(struct lb_udp *u, struct lb_udp_key *key);
+struct lb_udp_port *lb_udp_evict_for_port(struct lb_udp *u, struct lb_udp_key *key, uint32_t entry);
+/*
+ * Whether <u> seems to have a flow to evict: with <key>, one between the same addresses. Any
+ * shard's thread.
+ */
+bool lb_udp_evict_has_any(const struct lb_udp *u, const struct lb_udp_key *key);
 
 #endif

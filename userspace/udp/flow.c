@@ -16,8 +16,10 @@
 #include "udp/offload/offload.h"
 #include "udp/range.h"
 
-#define VISIT_MS  1000u
-#define NS_PER_MS 1000000ull
+#define VISIT_MS 1000u
+/* A rest goes on in such steps while another shard may have an answer for it. */
+#define CATCH_UP_MS 5u
+#define NS_PER_MS   1000000ull
 /* The table does not tell `udp.rest_ms` of a rule that is gone, so this is ample. */
 #define ORPHAN_REST_MS 10000u
 
@@ -67,22 +69,44 @@ struct lb_udp_entry *lb_udp_entry_init(struct lb_udp *u, uint32_t entry)
 	struct lb_udp_entry *e = &u->entries[entry];
 
 	*e = (struct lb_udp_entry){.udp = u};
+	lb_udp_set_keeper(u, entry, u);
 	lb_list_init(&e->node);
 	lb_timer_init(&e->timer, flow_on_timer);
 	return e;
 }
 
-struct lb_udp_entry *lb_udp_entry_take(struct lb_udp *u)
+static uint32_t flow_take_number(struct lb_udp *u)
 {
 	struct lb_udp_meta *meta = u->opts.table.meta;
+	struct lb_udp_common *c = u->common;
+	LB_UDP_LOCKED(&c->lock);
 	struct lb_udp_entry *e;
 
-	if (lb_list_empty(&u->free))
-		return meta->used < meta->entries ? lb_udp_entry_init(u, meta->used++) : NULL;
-	e = lb_container_of(u->free.prev, struct lb_udp_entry, node);
+	if (lb_list_empty(&c->free))
+		return meta->used < meta->entries
+			       ? __atomic_fetch_add(&meta->used, 1, __ATOMIC_RELAXED)
+			       : LB_UDP_NO_ENTRY;
+	e = lb_container_of(c->free.prev, struct lb_udp_entry, node);
 	lb_list_remove(&e->node);
-	lb_count(&u->free_count, (uint64_t)-1);
-	return lb_udp_entry_init(u, lb_udp_number(e));
+	lb_count(&c->free_count, (uint64_t)-1);
+	return (uint32_t)(e - c->entries);
+}
+
+struct lb_udp_entry *lb_udp_entry_take(struct lb_udp *u)
+{
+	uint32_t entry = flow_take_number(u);
+
+	return entry == LB_UDP_NO_ENTRY ? NULL : lb_udp_entry_init(u, entry);
+}
+
+void lb_udp_entry_set_free(struct lb_udp_entry *e)
+{
+	struct lb_udp_common *c = e->udp->common;
+	LB_UDP_LOCKED(&c->lock);
+
+	lb_udp_set_keeper(e->udp, lb_udp_number(e), NULL);
+	lb_list_append(&c->free, &e->node);
+	lb_count(&c->free_count, 1);
 }
 
 void lb_udp_entry_give_back(struct lb_udp_entry *e)
@@ -96,8 +120,7 @@ void lb_udp_entry_give_back(struct lb_udp_entry *e)
 	lb_udp_ports_leave(&e->port, &f->side[LB_LEG_BACKEND].key,
 			   lb_udp_stage_of(lb_udp_state(f)) == LB_UDP_RESTING);
 	lb_udp_clear(f);
-	lb_list_append(&e->udp->free, &e->node);
-	lb_count(&e->udp->free_count, 1);
+	lb_udp_entry_set_free(e);
 }
 
 /* --- counting --------------------------------------------------------------------------------- */
@@ -204,9 +227,6 @@ void lb_udp_end(struct lb_udp_entry *e, enum lb_reason reason, int error)
 {
 	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
 
-	/* Questions in an outbox must leave before those of the client's next flow. */
-	if (reason != LB_REASON_DONE)
-		lb_udp_outboxes_wait(e->udp->outboxes, e->marks[LB_LEG_CLIENT]);
 	lb_udp_rest(e);
 	flow_record_end(e, &client, reason, error);
 	lb_slots_release(&e->slots, &client);
@@ -290,6 +310,21 @@ void lb_udp_end_rest(struct lb_udp_entry *e)
 	lb_udp_entry_give_back(e);
 }
 
+static void flow_after_rest(struct lb_udp_entry *e)
+{
+	const struct lb_udp_flow *f = lb_udp_flow_of(e);
+	uint64_t state = lb_udp_state(f);
+	bool has_caught_up = lb_udp_catch_up(e);
+
+	/* Meanwhile the client's next flow may have ended the rest. */
+	if (lb_udp_state(f) != state)
+		return;
+	if (has_caught_up)
+		lb_udp_end_rest(e);
+	else
+		lb_timer_start(e->udp->loop, &e->timer, CATCH_UP_MS);
+}
+
 static void flow_on_timer(struct lb_timer *t)
 {
 	struct lb_udp_entry *e = lb_container_of(t, struct lb_udp_entry, timer);
@@ -301,12 +336,7 @@ static void flow_on_timer(struct lb_timer *t)
 		lb_udp_unrefused(e);
 		flow_visit(e);
 	} else {
-		uint64_t state = lb_udp_state(lb_udp_flow_of(e));
-
-		lb_udp_catch_up(e);
-		/* Meanwhile the client's next flow may have ended the rest. */
-		if (lb_udp_state(lb_udp_flow_of(e)) == state)
-			lb_udp_end_rest(e);
+		flow_after_rest(e);
 	}
 }
 
@@ -331,7 +361,7 @@ void lb_udp_unwatch(struct lb_udp_entry *e)
 	if (!e->is_open)
 		return;
 	lb_list_remove(&e->sibling);
-	lb_udp_offload_end_check(e);
+	e->check = LB_UDP_NO_CHECK;
 	lb_udp_evict_spare(e);
 	lb_udp_tracked_leave(e);
 	e->is_open = false;

@@ -9,7 +9,7 @@
 #include <lb/flow.h>
 
 #include "base/cleanup.h"
-#include "udp/internal.h"
+#include "udp/shard.h"
 
 static void flow_socket_close(struct lb_udp_flow_socket *s)
 {
@@ -27,7 +27,7 @@ static void flow_socket_close(struct lb_udp_flow_socket *s)
 	lb_watch_remove(u->loop, &s->watch);
 	close(s->socket.fd);
 	s->udp = NULL;
-	u->flow_sockets_count--;
+	u->common->flow_sockets_count--;
 	__atomic_fetch_sub(&u->opts.fds->ports, 1, __ATOMIC_RELAXED);
 }
 
@@ -57,11 +57,11 @@ bool lb_udp_flow_socket_open(struct lb_udp_entry *e, const struct lb_udp_listene
 {
 	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
 	const struct lb_addr own = lb_udp_own_of(lb_udp_flow_of(e));
-	struct lb_udp *u = e->udp;
-	struct lb_udp_flow_socket *s = u->flow_sockets;
+	struct lb_udp *u = e->udp->home;
+	struct lb_udp_flow_socket *s = u->common->flow_sockets;
 	LB_AUTO_CLOSE int fd = -1;
 
-	if (u->flow_sockets_count == LB_UDP_FLOW_SOCKETS ||
+	if (u->common->flow_sockets_count == LB_UDP_FLOW_SOCKETS ||
 	    !lb_fd_budget_allows_port(u->opts.fds, true))
 		return false;
 	while (s->udp)
@@ -70,13 +70,14 @@ bool lb_udp_flow_socket_open(struct lb_udp_entry *e, const struct lb_udp_listene
 	if (fd < 0 || connect(fd, &client.sa, lb_addr_len(&client)) ||
 	    lb_watch_add(u->loop, &s->watch, fd, EPOLLIN, lb_udp_on_flow_socket))
 		return false;
+	lb_udp_move_home(e);
 	s->udp = u;
 	s->entry = e;
 	s->socket = (struct lb_udp_socket){LB_TAKE_FD(fd), own.sa.sa_family};
 	s->port = lb_addr_port(&own);
 	s->since_ns = lb_loop_now_ns(u->loop);
-	e->socket = (uint16_t)(s - u->flow_sockets + 1);
-	u->flow_sockets_count++;
+	e->socket = (uint16_t)(s - u->common->flow_sockets + 1);
+	u->common->flow_sockets_count++;
 	__atomic_fetch_add(&u->opts.fds->ports, 1, __ATOMIC_RELAXED);
 	lb_timer_init(&s->look, flow_socket_on_look);
 	lb_timer_start(u->loop, &s->look, LB_UDP_DRAIN_LOOK_MS);
@@ -96,7 +97,8 @@ void lb_udp_flow_socket_leave(struct lb_udp_entry *e)
 
 void lb_udp_close_flow_sockets(struct lb_udp *u, uint16_t port)
 {
-	for (uint32_t i = 0; i < LB_UDP_FLOW_SOCKETS && u->flow_sockets_count; i++)
-		if (u->flow_sockets[i].udp && (!port || u->flow_sockets[i].port == port))
-			flow_socket_close(&u->flow_sockets[i]);
+	for (uint32_t i = 0; i < LB_UDP_FLOW_SOCKETS && u->common->flow_sockets_count; i++)
+		if (u->common->flow_sockets[i].udp &&
+		    (!port || u->common->flow_sockets[i].port == port))
+			flow_socket_close(&u->common->flow_sockets[i]);
 }

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* The way of a datagram through the daemon's sockets. Each socket gets one batch at a time. */
 #include <errno.h>
+#include <poll.h>
 #include <sys/param.h>
 
 #include <lb/flow.h>
@@ -8,12 +9,13 @@
 #include "backend/source/origin.h"
 #include "base/cleanup.h"
 #include "udp/client_port.h"
-#include "udp/internal.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
 #include "udp/proxy_protocol.h"
 #include "udp/range.h"
+#include "udp/shard.h"
 #include "udp/target.h"
+#include "udp/turn.h"
 
 /* The tag of a queued question is its flow's generation plus its entry, and perhaps TAG_FRESH. */
 #define TAG_FRESH      (1ull << LB_UDP_STAGE_SHIFT) /* conntrack is asked before it leaves */
@@ -40,17 +42,11 @@ static void forward_drop(struct lb_udp *u, enum lb_udp_drop why, const struct lb
 	lb_count(&u->opts.account->ends.dropped[why], lb_udp_message_count(m));
 }
 
-static void forward_on_flush(struct lb_task *t)
+static void forward_send(struct lb_udp *u, const struct lb_udp_parcel *p)
 {
-	lb_udp_offload_pass_on(lb_container_of(t, struct lb_udp, flush));
-}
-
-/* Datagrams of all sockets leave at the end of the iteration, so that few calls send them. */
-static void forward_send(struct lb_udp_entry *e, unsigned int leg, const struct lb_udp_parcel *p)
-{
-	if (!e->udp->flush.queued)
-		lb_loop_defer(e->udp->loop, &e->udp->flush, forward_on_flush);
-	lb_udp_io_send(e->udp->io, p, &e->marks[leg]);
+	lb_count(&u->sent, lb_udp_message_count(&p->message));
+	lb_udp_flush_soon(u);
+	lb_udp_io_send(u->io, p);
 }
 
 /* Notes in the flow that <m> has come from <leg>. One that comes <again> is not counted. */
@@ -84,13 +80,14 @@ static bool forward_ask(struct lb_udp_entry *e, const struct lb_udp_message *m, 
 	if (forward_note(e, LB_LEG_CLIENT, m, again) == LB_UDP_MISSED)
 		return false;
 	out.socket = e->port->socket;
+	out.parcels = &e->port->parcels;
 	out.message.peer = lb_udp_target(e);
 	out.message.own = lb_udp_key_own(&f->side[LB_LEG_BACKEND].key);
 	out.tag = forward_tag(e) | (lb_udp_offload_queue_check(e) ? TAG_FRESH : 0);
 	f->has_header = e->rule->config->proxy_protocol != LB_PROXY_PROTOCOL_OFF;
 	if (f->has_header)
 		out.prefix = lb_udp_proxy_header(f);
-	forward_send(e, LB_LEG_CLIENT, &out);
+	forward_send(e->udp, &out);
 	return true;
 }
 
@@ -107,17 +104,110 @@ static struct lb_addr forward_destination(const struct lb_udp_message *m)
 	return to;
 }
 
-static void forward_question(struct lb_udp_listener *l, const struct lb_udp_message *m)
+/* The key with which <m> has come. */
+static struct lb_udp_key forward_key_of(const struct lb_udp_message *m)
 {
-	struct lb_udp_client c = {.rule = l->rule, .addr = m->peer};
-	struct lb_udp_entry *e;
+	struct lb_udp_key key = lb_udp_key_of(&m->peer, &m->own);
 
-	c.key = lb_udp_key_of(&m->peer, &m->own);
-	c.key.own_port = htons(m->own_port);
+	key.own_port = htons(m->own_port);
+	return key;
+}
+
+static bool forward_on_question(struct lb_udp *u, struct lb_udp_letter *l);
+
+static void forward_post_question(struct lb_udp *u, struct lb_udp *to,
+				  const struct lb_udp_question *q, const struct lb_udp_message *m)
+{
+	const struct lb_udp_letter l = {.fn = forward_on_question, .message = *m, .question = *q};
+
+	if (to && lb_udp_post(u, to, &l))
+		return;
+	lb_udp_lane_leave(u, q->lane);
+	forward_drop(u, LB_UDP_DROP_OVERFLOW, m);
+}
+
+/* Gives <m> to its client's flow. Returns NULL, or another shard that has to do so. */
+static struct lb_udp *forward_to_flow(struct lb_udp *u, struct lb_udp_question *q,
+				      const struct lb_udp_message *m)
+{
+	struct lb_udp_client c = {.rule = q->listener->rule,
+				  .addr = m->peer,
+				  .key = forward_key_of(m),
+				  .question = q};
+
 	/* The kernel may forward the last answer in between. The next flow has no question yet. */
-	do
-		e = lb_udp_flow_for(l->udp, &c);
-	while (e && !forward_ask(e, m, false));
+	for (;;) {
+		struct lb_udp_entry *e = lb_udp_flow_for(u, &c);
+
+		if (!e || forward_ask(e, m, false))
+			return c.onward;
+	}
+}
+
+/* The home passes on no client of such a rule. */
+static void forward_singly(struct lb_udp *u, const struct lb_udp_question *q,
+			   const struct lb_udp_message *m)
+{
+	for (uint32_t i = 0; i < lb_udp_message_count(m); i++) {
+		const struct lb_udp_message one = lb_udp_message_at(m, i);
+
+		(void)forward_to_flow(u, &(struct lb_udp_question){.listener = q->listener}, &one);
+	}
+}
+
+/* Returns the shard to which the lane of <q> leads from now on. NULL: <u> has handled <m>. */
+static struct lb_udp *forward_or_pass(struct lb_udp *u, struct lb_udp_question *q,
+				      const struct lb_udp_message *m)
+{
+	struct lb_udp *to;
+
+	if (u == u->home && q->listener->rule->config->udp.per_datagram) {
+		forward_singly(u, q, m);
+		return NULL;
+	}
+	if (!forward_to_flow(u, q, m))
+		return NULL;
+	/* Earlier datagrams of the client must leave first. A retry may then begin its flow. */
+	lb_udp_flush(u);
+	to = forward_to_flow(u, q, m);
+	if (to && !lb_udp_lane_may_pass(q->lane, to)) {
+		forward_drop(u, LB_UDP_DROP_OVERFLOW, m);
+		return NULL;
+	}
+	if (to)
+		lb_udp_lane_pass(q->lane, u, to);
+	return to;
+}
+
+/* <m> is in a lane that has led it to <u>. */
+static void forward_question(struct lb_udp *u, struct lb_udp_question *q,
+			     const struct lb_udp_message *m)
+{
+	struct lb_udp *to = lb_udp_lane_next(q->lane, u) ?: forward_or_pass(u, q, m);
+
+	if (to)
+		forward_post_question(u, to, q, m);
+	else
+		lb_udp_lane_done(u, q->lane);
+}
+
+static bool forward_on_question(struct lb_udp *u, struct lb_udp_letter *l)
+{
+	if (!u->common->is_halted && lb_select_is_held(l->question.listener->rule->select))
+		return false;
+	forward_question(u, &l->question, &l->message);
+	return true;
+}
+
+/* Sends <m> on its way to the rule of <l>. It has come by a socket that is no listener. */
+static void forward_stray_question(struct lb_udp *u, struct lb_udp_listener *l,
+				   const struct lb_udp_message *m)
+{
+	const struct lb_udp_key key = forward_key_of(m);
+	const struct lb_udp_way way = lb_udp_turn_way(u, l, &key);
+
+	forward_post_question(u, way.to, &(struct lb_udp_question){.listener = l, .lane = way.lane},
+			      m);
 }
 
 /* Whether <m> comes from a port at which we answer for a range, and is no question of a flow. */
@@ -128,7 +218,7 @@ static bool forward_is_range_answer(struct lb_udp *u, const struct lb_udp_messag
 
 	return lb_udp_range_has_outlet(u, &m->peer) ||
 	       (lb_udp_ports_find(u->ports, lb_addr_port(&m->peer)) &&
-		!lb_udp_find(u, LB_LEG_BACKEND, &sent));
+		lb_udp_table_find(&u->opts.table, LB_LEG_BACKEND, &sent) == LB_UDP_NO_ENTRY);
 }
 
 /* Whether the answer to <m> would come to one of our listeners, and so go round for ever. */
@@ -146,19 +236,23 @@ static bool forward_is_own(struct lb_udp *u, const struct lb_udp_message *m)
 }
 
 /* Whether the rule of <l> has sent <m> itself, perhaps by way of other rules. */
-static bool forward_has_circled(const struct lb_udp_listener *l, const struct lb_udp_message *m)
+static bool forward_has_circled(const struct lb_udp *u, const struct lb_udp_listener *l,
+				const struct lb_udp_message *m)
 {
 	struct lb_addr to = forward_destination(m);
 	struct lb_udp_key sent = lb_udp_key_of(&to, &m->peer);
 
 	for (uint32_t i = 0; i < CHAIN_MAX; i++) {
-		const struct lb_udp_entry *e = lb_udp_find_at_socket(l->udp, &sent);
+		uint32_t entry = lb_udp_entry_at_socket(u, &sent);
 		const struct lb_udp_key *came;
 		struct lb_addr from;
 
-		if (!e || e->rule == l->rule)
-			return e;
-		came = &lb_udp_flow_of(e)->side[LB_LEG_CLIENT].key;
+		if (entry == LB_UDP_NO_ENTRY)
+			return false;
+		/* Another shard may keep the entry, so the pointer is only compared. */
+		if (__atomic_load_n(&u->entries[entry].rule, __ATOMIC_RELAXED) == l->rule)
+			return true;
+		came = &u->opts.table.flows[entry].side[LB_LEG_CLIENT].key;
 		to = lb_udp_key_own(came);
 		from = lb_udp_key_peer(came);
 		sent = lb_udp_key_of(&to, &from);
@@ -167,23 +261,24 @@ static bool forward_has_circled(const struct lb_udp_listener *l, const struct lb
 }
 
 /* Linux delivers what is sent to the address :: to this host, so it is no client's. */
-static bool forward_is_from_client(const struct lb_udp_listener *l, const struct lb_udp_message *m)
+static bool forward_is_from_client(struct lb_udp *u, const struct lb_udp_listener *l,
+				   const struct lb_udp_message *m)
 {
-	return !lb_addr_is_any(&m->peer) && !forward_is_own(l->udp, m) &&
-	       !(lb_udp_ports_find(l->udp->ports, lb_addr_port(&m->peer)) &&
-		 forward_has_circled(l, m));
+	return !lb_addr_is_any(&m->peer) && !forward_is_own(u, m) &&
+	       !(lb_udp_ports_find(u->ports, lb_addr_port(&m->peer)) &&
+		 forward_has_circled(u, l, m));
 }
 
 /*
- * Forwards <m>, which has its <own_port>, for the rule of its destination. Its socket may have
- * another rule: a datagram may have waited there while its address got a rule of its own. <l> is
- * the listener that has received it, or NULL.
+ * Returns the listener with the rule for <m>, which has its <own_port>. NULL: it is dropped. <l> is
+ * the listener that has received it, or NULL. That may have another rule: a datagram may have
+ * waited there while its address got a rule of its own.
  */
-static void forward_from_client(struct lb_udp *u, struct lb_udp_listener *l,
-				const struct lb_udp_message *m)
+static struct lb_udp_listener *forward_listener_for(struct lb_udp *u, struct lb_udp_listener *l,
+						    const struct lb_udp_message *m)
 {
 	const struct lb_addr own = forward_destination(m);
-	const struct lb_udp_key key = lb_udp_key_of(&m->peer, &own);
+	const struct lb_udp_key key = forward_key_of(m);
 	struct lb_udp_listener *owner =
 		l && lb_addr_equal(&l->addr, &own) ? l : lb_udp_listener_at(u, &own);
 
@@ -191,72 +286,111 @@ static void forward_from_client(struct lb_udp *u, struct lb_udp_listener *l,
 		l = lb_udp_range_is_late(u, &key) ? NULL : owner;
 	else if (lb_addr_is_any(&l->addr) && owner)
 		l = owner;
-	if (!m->own.sa.sa_family || (l && !forward_is_from_client(l, m))) {
+	if (!m->own.sa.sa_family || (l && !forward_is_from_client(u, l, m))) {
 		forward_drop(u, LB_UDP_DROP_ADDRESS, m);
-	} else if (!l) {
-		forward_drop(u, LB_UDP_DROP_NO_FLOW, m);
-	} else if (l->rule->config->udp.per_datagram) {
-		for (uint32_t i = 0; i < lb_udp_message_count(m); i++) {
-			const struct lb_udp_message one = lb_udp_message_at(m, i);
-
-			forward_question(l, &one);
-		}
-	} else {
-		forward_question(l, m);
+		return NULL;
 	}
+	if (!l)
+		forward_drop(u, LB_UDP_DROP_NO_FLOW, m);
+	return l;
 }
 
-static void forward_answer(struct lb_udp_entry *e, const struct lb_udp_message *m);
+static void forward_to_keeper(struct lb_udp *u, uint32_t entry, const struct lb_udp_message *m,
+			      bool at_once);
 
-/* Returns the flow that <m> answers. A listener gets these at the ports that it has taken over. */
-static struct lb_udp_entry *forward_find_answered(struct lb_udp *u, const struct lb_udp_message *m)
+/* Returns the entry that <m> answers. A listener gets these at the ports that it has taken over. */
+static uint32_t forward_find_answered(struct lb_udp *u, const struct lb_udp_message *m)
 {
-	const struct lb_addr own = forward_destination(m);
-	const struct lb_udp_key key = lb_udp_key_of(&m->peer, &own);
+	const struct lb_udp_key key = forward_key_of(m);
 
-	return lb_udp_ports_find(u->ports, m->own_port) ? lb_udp_find_at_socket(u, &key) : NULL;
+	return lb_udp_ports_find(u->ports, m->own_port) ? lb_udp_entry_at_socket(u, &key)
+							: LB_UDP_NO_ENTRY;
 }
 
-uint32_t lb_udp_read_listener(struct lb_udp_listener *l, uint32_t most)
+/*
+ * Posts <m>, which the reader of <l> has read, or else returns in *ret that this shard has to
+ * handle it. That is so only <at_once>: if no earlier datagram waits in its inbox.
+ */
+static void forward_sort(struct lb_udp_listener *l, const struct lb_udp_message *m, bool at_once,
+			 struct lb_udp_question *ret)
+{
+	const struct lb_udp_key key = forward_key_of(m);
+	struct lb_udp *u = l->reader;
+	uint32_t entry = forward_find_answered(u, m);
+	struct lb_udp_question q = {0};
+	struct lb_udp_way way;
+
+	*ret = q;
+	if (entry != LB_UDP_NO_ENTRY) {
+		forward_to_keeper(u, entry, m, at_once);
+		return;
+	}
+	q.listener = forward_listener_for(u, l, m);
+	if (!q.listener)
+		return;
+	way = lb_udp_turn_way(u, q.listener, &key);
+	q.lane = way.lane;
+	lb_udp_turn_note(l, &way);
+	if (way.to == u && at_once)
+		*ret = q;
+	else
+		forward_post_question(u, way.to, &q, m);
+}
+
+/* Forwards up to <most> messages of <l>. Returns their number. Another shard may read it then. */
+static uint32_t forward_read(struct lb_udp_listener *l, uint32_t most)
 {
 	struct lb_udp_message batch[LB_UDP_BATCH];
+	struct lb_udp_question own[LB_UDP_BATCH];
+	struct lb_udp *u = l->reader;
 	uint32_t count;
+	bool at_once;
 
-	if (l->udp->paused) {
-		lb_udp_watch_pause(l->udp->loop, &l->watch);
+	if (u->paused) {
+		lb_udp_watch_pause(u->loop, &l->watch);
 		return 0;
 	}
 	if (lb_udp_listener_waits(l))
 		return 0;
-	count = lb_udp_io_receive(l->udp->io, l->socket, most, batch);
+	__atomic_store_n(&l->is_being_read, true, __ATOMIC_SEQ_CST);
+	count = lb_udp_io_receive(u->io, l->socket, most, batch);
 	/* A client that has its answer must not be refused because its flow still counts. */
-	lb_udp_offload_collect(l->udp);
-	for (struct lb_udp_message *m = batch; m < batch + count; m++) {
-		struct lb_udp_entry *e;
-
-		m->own_port = m->own_port ?: lb_addr_port(&l->addr);
-		e = forward_find_answered(l->udp, m);
-		if (e)
-			forward_answer(e, m);
-		else
-			forward_from_client(l->udp, l, m);
+	lb_udp_offload_collect(u);
+	at_once = lb_udp_inbox_run(u);
+	for (uint32_t i = 0; i < count; i++) {
+		batch[i].own_port = batch[i].own_port ?: lb_addr_port(&l->addr);
+		forward_sort(l, &batch[i], at_once, &own[i]);
 	}
+	__atomic_store_n(&l->is_being_read, false, __ATOMIC_SEQ_CST);
+	if (!l->has_limits)
+		lb_udp_turn_pass(l, count == LB_UDP_BATCH);
+	lb_udp_wake_others(u);
+	for (uint32_t i = 0; i < count; i++)
+		if (own[i].listener)
+			forward_question(u, &own[i], &batch[i]);
+	if (l->has_limits)
+		lb_udp_turn_pass(l, count == LB_UDP_BATCH);
 	return count;
+}
+
+void lb_udp_read_listener(struct lb_udp_listener *l)
+{
+	(void)forward_read(l, LB_UDP_BATCH);
 }
 
 /* A TCP client of this worker waits for several iterations, so many listeners must not add up. */
 void lb_udp_on_listener(struct lb_watch *w, uint32_t events)
 {
 	struct lb_udp_listener *l = lb_container_of(w, struct lb_udp_listener, watch);
-	struct lb_udp_backlog *b = &l->udp->backlog;
-	uint64_t now_ns = lb_loop_now_ns(l->udp->loop);
+	struct lb_udp_backlog *b = &l->reader->backlog;
+	uint64_t now_ns = lb_loop_now_ns(l->reader->loop);
 	uint32_t most;
 
 	if (b->at_ns != now_ns)
 		*b = (struct lb_udp_backlog){.at_ns = now_ns, .before = b->now};
 	most = BACKLOG_SHARED / MAX(MAX(b->before, b->now), BACKLOG_SHARED / LB_UDP_BATCH);
 	most = MAX(most, BACKLOG_LEAST);
-	if (lb_udp_read_listener(l, most) == most)
+	if (forward_read(l, most) == most)
 		b->now++;
 }
 
@@ -265,8 +399,10 @@ void lb_udp_on_flow_socket(struct lb_watch *w, uint32_t events)
 {
 	const struct lb_udp_flow_socket *s = lb_container_of(w, struct lb_udp_flow_socket, watch);
 	struct lb_udp_message batch[LB_UDP_BATCH];
-	uint32_t count = lb_udp_io_receive(s->udp->io, s->socket, LB_UDP_BATCH, batch);
+	uint32_t count;
 
+	(void)lb_udp_inbox_run(s->udp);
+	count = lb_udp_io_receive(s->udp->io, s->socket, LB_UDP_BATCH, batch);
 	for (struct lb_udp_message *m = batch; m < batch + count; m++) {
 		struct lb_addr own = m->own, client = {0};
 		struct lb_udp_listener *l;
@@ -278,8 +414,8 @@ void lb_udp_on_flow_socket(struct lb_watch *w, uint32_t events)
 		m->own_port = s->port;
 		lb_addr_set_port(&own, s->port);
 		l = lb_udp_listener_at(s->udp, &own);
-		if (l && forward_is_from_client(l, m))
-			forward_question(l, m);
+		if (l && forward_is_from_client(s->udp, l, m))
+			forward_stray_question(s->udp, l, m);
 		else
 			forward_drop(s->udp, LB_UDP_DROP_STOPPING, m);
 	}
@@ -287,50 +423,82 @@ void lb_udp_on_flow_socket(struct lb_watch *w, uint32_t events)
 
 /* --- answers ---------------------------------------------------------------------------------- */
 
-/* The socket that sends to a client from <own>. <s> is that of its flow, or NULL. */
-static const struct lb_udp_socket *forward_socket_at(struct lb_udp *u, const struct lb_addr *own,
-						     const struct lb_udp_flow_socket *s)
+/* Gives the answer <p> a socket with its address. <s> is that of its flow, or NULL. */
+static bool forward_find_socket(struct lb_udp *u, const struct lb_udp_flow_socket *s,
+				struct lb_udp_parcel *p)
 {
+	const struct lb_addr *own = &p->message.own;
 	const struct lb_udp_listener *l = lb_udp_listener_at(u, own);
 
 	if (l && !lb_udp_is_by_range(l, own))
-		return &l->socket;
-	if (s)
-		return &s->socket;
-	return l ? lb_udp_range_socket(u, own) : NULL;
+		p->socket = l->socket;
+	else if (s)
+		p->socket = s->socket;
+	else
+		return l && lb_udp_range_socket(u, own, p);
+	return true;
 }
 
 static void forward_answer(struct lb_udp_entry *e, const struct lb_udp_message *m)
 {
 	const struct lb_udp_flow *f = lb_udp_flow_of(e);
-	struct lb_udp_message out = *m;
+	struct lb_udp_parcel out = {.message = *m, .tag = TAG_OF_ANSWERS};
 	const struct lb_udp_flow_socket *s = lb_udp_flow_socket_of(e);
-	const struct lb_udp_socket *socket;
+	struct lb_udp *u = e->udp;
 
-	out.peer = lb_udp_client_of(f);
-	out.own = lb_udp_own_of(f);
+	out.message.peer = lb_udp_client_of(f);
+	out.message.own = lb_udp_own_of(f);
+	/* The last answer must leave before another shard begins the client's next flow. */
+	if (e->rule && f->answers)
+		(void)lb_udp_lane_hold(e);
 	if (forward_note(e, LB_LEG_BACKEND, m, false) == LB_UDP_TAKEN_LAST)
 		lb_udp_end(e, LB_REASON_DONE, 0);
-	socket = forward_socket_at(e->udp, &out.own, s);
-	if (socket && !lb_addr_is_any(&out.peer))
-		forward_send(e, LB_LEG_BACKEND,
-			     &(struct lb_udp_parcel){
-				     .socket = *socket, .message = out, .tag = TAG_OF_ANSWERS});
+	if (!lb_addr_is_any(&out.message.peer) && forward_find_socket(u, s, &out))
+		forward_send(u, &out);
 	else
-		forward_drop(e->udp, LB_UDP_DROP_UNSENT, m);
+		forward_drop(u, LB_UDP_DROP_UNSENT, m);
+	if (out.parcels)
+		__atomic_fetch_sub(out.parcels, 1, __ATOMIC_RELEASE);
 }
 
-/* <m> has come to our local <port>, and is no answer. A rule may listen there too. */
-static void forward_stray(struct lb_udp *u, uint16_t port, struct lb_udp_message *m)
+static bool forward_on_answer(struct lb_udp *u, struct lb_udp_letter *l)
 {
-	struct lb_addr own;
+	const struct lb_udp_key key = forward_key_of(&l->message);
+	struct lb_udp_entry *e = lb_udp_find_at_socket(u, &key);
 
-	m->own_port = port;
-	own = forward_destination(m);
-	if (lb_udp_listener_at(u, &own))
-		forward_from_client(u, NULL, m);
+	if (e)
+		forward_answer(e, &l->message);
 	else
+		forward_drop(u, LB_UDP_DROP_NO_FLOW, &l->message);
+	return true;
+}
+
+/* <m> is an answer for <entry>. Without <at_once>, even <u> itself gets it as a letter. */
+static void forward_to_keeper(struct lb_udp *u, uint32_t entry, const struct lb_udp_message *m,
+			      bool at_once)
+{
+	const struct lb_udp_letter l = {.fn = forward_on_answer, .message = *m};
+	struct lb_udp *keeper = lb_udp_keeper(u, entry);
+
+	if (keeper == u && at_once)
+		forward_answer(lb_udp_kept(u, entry), m);
+	else if (!keeper || !lb_udp_post(u, keeper, &l))
+		forward_drop(u, keeper ? LB_UDP_DROP_OVERFLOW : LB_UDP_DROP_NO_FLOW, m);
+}
+
+/* <m> has come to a local port, and is no answer. A rule may listen there too. */
+static void forward_stray(struct lb_udp *u, const struct lb_udp_message *m)
+{
+	const struct lb_addr own = forward_destination(m);
+	struct lb_udp_listener *l;
+
+	if (!lb_udp_listener_at(u, &own)) {
 		forward_drop(u, LB_UDP_DROP_NO_FLOW, m);
+		return;
+	}
+	l = forward_listener_for(u, NULL, m);
+	if (l)
+		forward_stray_question(u, l, m);
 }
 
 void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events)
@@ -341,41 +509,73 @@ void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events)
 
 	if (events & EPOLLERR)
 		lb_udp_read_errors(u, port);
+	__atomic_store_n(&port->is_being_read, true, __ATOMIC_SEQ_CST);
 	count = lb_udp_io_receive(u->io, port->socket, LB_UDP_BATCH, batch);
 	port->behind = count == LB_UDP_BATCH;
 	for (uint32_t i = 0; i < count;) {
 		struct lb_udp_message *m = &batch[i++];
-		struct lb_udp_key key = lb_udp_key_of(&m->peer, &m->own);
-		struct lb_udp_entry *e;
+		struct lb_udp_key key;
+		uint32_t entry;
 
-		key.own_port = htons(port->number);
-		e = lb_udp_find_at_socket(u, &key);
+		m->own_port = port->number;
+		key = forward_key_of(m);
+		entry = lb_udp_entry_at_socket(u, &key);
+		if (entry == LB_UDP_NO_ENTRY) {
+			forward_stray(u, m);
+			continue;
+		}
 		/* Where an answer may end the flow, the next one is late and counts apart. */
-		while (e && !lb_udp_flow_of(e)->answers && i < count &&
+		while (!u->opts.table.flows[entry].answers && i < count &&
 		       lb_udp_io_join(m, &batch[i]))
 			i++;
-		if (e)
-			forward_answer(e, m);
-		else
-			forward_stray(u, port->number, m);
+		forward_to_keeper(u, entry, m, true);
 	}
+	if (count && !port->behind)
+		__atomic_store_n(&port->emptied_ns, lb_loop_now_ns(u->loop), __ATOMIC_SEQ_CST);
+	__atomic_store_n(&port->is_being_read, false, __ATOMIC_SEQ_CST);
 }
 
-void lb_udp_catch_up(struct lb_udp_entry *e)
+/* Whether the shard that reads <port> has posted all that came before <ns>. */
+static bool forward_is_posted(const struct lb_udp_port *port, uint64_t ns)
 {
-	const struct lb_loop *loop = e->udp->loop;
+	struct pollfd p = {.fd = port->socket.fd, .events = POLLIN};
 
-	if (!e->port)
-		return;
+	if (__atomic_load_n(&port->emptied_ns, __ATOMIC_SEQ_CST) >= ns)
+		return true;
+	return poll(&p, 1, 0) >= 0 && !(p.revents & POLLIN) &&
+	       !__atomic_load_n(&port->is_being_read, __ATOMIC_SEQ_CST);
+}
+
+bool lb_udp_catch_up(struct lb_udp_entry *e)
+{
+	uint64_t until_ns = lb_udp_flow_of(e)->rest_until_ns;
+	struct lb_udp_port *port = e->port;
+	struct lb_udp *u = e->udp;
+
+	if (!port)
+		return true;
+	if (lb_udp_port_reader(port) != u)
+		return forward_is_posted(port, until_ns) && lb_udp_inbox_run(u);
 	/* Otherwise this iteration has just emptied the socket, or found it empty. */
-	if (lb_loop_now_ns(loop) > lb_udp_flow_of(e)->rest_until_ns + PUNCTUAL_NS ||
-	    lb_loop_load(loop) >= BUSY_LOAD)
-		e->port->behind = true;
-	for (uint32_t i = 0; i < CATCH_UP_BATCHES && e->port && e->port->behind; i++)
-		lb_udp_on_port(e->udp, e->port, EPOLLIN);
+	if (lb_loop_now_ns(u->loop) > until_ns + PUNCTUAL_NS || lb_loop_load(u->loop) >= BUSY_LOAD)
+		port->behind = true;
+	for (uint32_t i = 0; i < CATCH_UP_BATCHES && port->behind; i++)
+		lb_udp_on_port(u, port, EPOLLIN);
+	return lb_udp_inbox_run(u);
 }
 
 /* --- parcels ---------------------------------------------------------------------------------- */
+
+/* Returns the entry of a parcel. NULL: it is an answer, or the entry has another flow by now. */
+static struct lb_udp_entry *forward_entry_of(const struct lb_udp *u, uint64_t tag)
+{
+	struct lb_udp_entry *e;
+
+	if (tag == TAG_OF_ANSWERS || lb_udp_keeper(u, (uint32_t)tag) != u)
+		return NULL;
+	e = &u->entries[(uint32_t)tag];
+	return forward_tag(e) == (tag & ~TAG_FRESH) ? e : NULL;
+}
 
 void lb_udp_before_sending(void *arg, const struct lb_udp_parcel *all, uint32_t count)
 {
@@ -384,12 +584,10 @@ void lb_udp_before_sending(void *arg, const struct lb_udp_parcel *all, uint32_t 
 	uint32_t n = 0;
 
 	for (const struct lb_udp_parcel *p = all; p < all + count; p++) {
-		uint32_t entry = (uint32_t)p->tag;
+		struct lb_udp_entry *e = p->tag & TAG_FRESH ? forward_entry_of(u, p->tag) : NULL;
 
-		/* The entry may have another flow by now, which has its own parcel. */
-		if (p->tag & TAG_FRESH && lb_udp_offload_awaits_check(&u->entries[entry]) &&
-		    (lb_udp_state(&u->opts.table.flows[entry]) ^ p->tag) < LB_UDP_GENERATION)
-			fresh[n++] = &u->entries[entry];
+		if (e && e->check == LB_UDP_CHECK_QUEUED)
+			fresh[n++] = e;
 	}
 	if (n)
 		lb_udp_offload_check(fresh, n);
@@ -404,10 +602,8 @@ static bool forward_is_passing(int error)
 void lb_udp_on_unsent(void *arg, uint64_t tag, const struct lb_udp_message *m, int error)
 {
 	struct lb_udp *u = arg;
-	struct lb_udp_entry *e = tag == TAG_OF_ANSWERS ? NULL : &u->entries[(uint32_t)tag];
+	struct lb_udp_entry *e = forward_entry_of(u, tag);
 
-	if (e && forward_tag(e) != (tag & ~TAG_FRESH))
-		e = NULL;
 	if (e && e->rule)
 		lb_udp_revoke_lease(e);
 	if (e && !forward_is_passing(error)) {

@@ -3,7 +3,8 @@
  * What the files of udp/ share.
  *
  *   listener.c  the sockets that clients send to; range.c serves wide ranges of ports
- *   forward.c   finds the flow of each datagram, and sends it on: io.c, outbox.c and send.c
+ *   shard.c     how the workers share the flows, with inbox.c, lane.c and turn.c
+ *   forward.c   finds the flow of each datagram, and sends it on: io.c and send.c
  *   begin.c     admits a client, and gives it a backend and a port
  *   source.c    the address that a flow leaves from; client_port.c if it is the client's
  *   retry.c     a backend has refused a datagram
@@ -26,6 +27,7 @@
 #include "balance/select.h"
 #include "balance/tried.h"
 #include "flow/slots.h"
+#include "udp/inbox.h"
 #include "udp/io.h"
 #include "udp/ports.h"
 #include "udp/silence.h"
@@ -39,6 +41,7 @@
 /* Most flow sockets. Before Linux 6.13, each datagram to an address passes all of its sockets. */
 #define LB_UDP_FLOW_SOCKETS 1024u
 
+/* Both members are atomic. Shards that count at the same moment may lose a flow. */
 struct lb_udp_pace {
 	uint64_t since_ms;
 	uint32_t flows;
@@ -46,8 +49,7 @@ struct lb_udp_pace {
 
 /* What prepare.c knows of a listener. It is zeroed when rules change. */
 struct lb_udp_listener_nat {
-	bool known;
-	enum lb_why why;         /* with <known>: what the settings of its rule say */
+	uint8_t why; /* atomic: 1 + the enum lb_why of its rule's settings; 0: unknown */
 	struct lb_udp_pace pace; /* of the flows that the daemon begins */
 	/* While the socket has the witness: see struct lb_udp_served. */
 	uint32_t number;
@@ -55,19 +57,30 @@ struct lb_udp_listener_nat {
 	uint32_t *stamps; /* NULL: it has none */
 };
 
+/* What the reader of a listener has seen in its turn. */
+struct lb_udp_turn_at {
+	uint32_t kept;   /* new clients that it has kept for itself */
+	uint32_t streak; /* datagrams in a row that went to <last> */
+	struct lb_udp *last;
+};
+
 struct lb_udp_listener {
 	struct lb_watch watch;
-	struct lb_list node;          /* in lb_udp.listeners */
+	struct lb_list node;          /* in lb_udp_common.listeners */
 	struct lb_udp_listener *next; /* with the same port */
-	struct lb_udp *udp;
+	struct lb_udp *reader;        /* only its thread uses <watch>, <wait> and <turn> */
+	struct lb_udp_turn_at turn;
 	const struct lb_rule *rule;
 	struct lb_addr addr;
 	struct lb_udp_socket socket;
 	struct lb_timer wait; /* while its datagrams wait in the socket */
 	uint32_t overflows;   /* lb_udp_overflows_of() the socket, as far as it is counted */
 	bool shared;          /* we have bound the socket with SO_REUSEPORT */
-	bool is_own; /* we have bound the socket, so no service manager listens on after us */
-	bool leaves; /* it is about to take no further datagram */
+	bool is_own;     /* we have bound the socket, so no service manager listens on after us */
+	bool needs_home; /* the home gets all its new clients */
+	bool has_limits; /* its clients are admitted in the order in which they came */
+	bool is_being_read; /* atomic: datagrams may have left the socket, and have no lane yet */
+	bool leaves;        /* it is about to take no further datagram */
 	struct lb_udp_listener_nat nat;
 };
 
@@ -105,15 +118,15 @@ enum lb_udp_check {
 
 /* What the daemon alone knows of an entry. It has the number of its struct lb_udp_flow. */
 struct lb_udp_entry {
-	struct lb_list node;    /* in lb_udp.open or lb_udp.free */
+	struct lb_list node;    /* in lb_udp.open or lb_udp_common.free */
 	struct lb_list sibling; /* in lb_udp.by_backend, with <is_open> */
 	/* In the queues of evict.c, with <is_evictable>. */
 	struct lb_list evictable, evictable_in_pair;
 	struct lb_timer timer;
 	struct lb_udp_stay stay;
-	struct lb_udp *udp;
+	struct lb_udp *udp; /* its keeper */
 	struct lb_udp_port *port;
-	struct lb_udp_entry *next_translated; /* in its chain of lb_udp.translated */
+	struct lb_udp_entry *next_translated; /* in its chain of lb_udp_common.translated */
 	struct lb_udp_pick
 		*pick;       /* its turn, from being prepared until the daemon knows its flow */
 	LB_FLOW_SLOTS(rule); /* <rule> is NULL while the port rests */
@@ -124,18 +137,17 @@ struct lb_udp_entry {
 	bool is_evictable;
 	enum lb_udp_extension extension : 8;
 	enum lb_carrier_id carrier : 8;
-	enum lb_why why : 8;         /* it is not in the kernel */
-	enum lb_why nat_why : 8;     /* it has not begun there */
-	uint8_t counted_on;          /* with <is_open>: its index in lb_udp.on_path */
-	bool is_open;                /* from lb_udp_watch() until its port rests */
-	bool opening[2];             /* the gate of that leg is in lb_udp_offload.opening */
-	bool answered;               /* the first answer is counted */
-	bool served;                 /* the backend has answered, or has long enough not refused */
-	bool moved;                  /* it rests, and its flow goes on in another entry */
-	bool unawaited;              /* the stop does not wait for it */
-	uint8_t check;               /* atomic: enum lb_udp_check */
-	uint16_t socket;             /* 1 + its index in lb_udp.flow_sockets; 0: it has none */
-	struct lb_udp_mark marks[2]; /* of the datagrams from that leg */
+	enum lb_why why : 8;     /* it is not in the kernel */
+	enum lb_why nat_why : 8; /* it has not begun there */
+	uint8_t counted_on;      /* with <is_open>: its index in lb_udp.on_path */
+	bool is_open;            /* from lb_udp_watch() until its port rests */
+	bool opening[2];         /* the gate of that leg is in lb_udp_offload.opening */
+	bool answered;           /* the first answer is counted */
+	bool served;             /* the backend has answered, or has long enough not refused */
+	bool moved;              /* it rests, and its flow goes on in another entry */
+	bool unawaited;          /* the stop does not wait for it */
+	uint8_t check;           /* enum lb_udp_check */
+	uint16_t socket;         /* 1 + its index in <flow_sockets>; 0: it has none */
 };
 
 #define LB_UDP_BACKEND_LISTS 4096u
@@ -143,7 +155,6 @@ struct lb_udp_entry {
 
 /* The walk that ends the flows whose backend is out. */
 struct lb_udp_sweep {
-	struct lb_select_observer observer;
 	struct lb_task task;
 	struct lb_flow_cursor at;
 	bool again;  /* backends have changed after the walk began */
@@ -162,52 +173,91 @@ struct lb_udp_backlog {
 	uint32_t now, before;
 };
 
+/* What all shards have in common. */
+struct lb_udp_common {
+	struct lb_udp *shards[LB_UDP_SHARDS_MAX + 1]; /* up to a NULL; the home comes last */
+	struct lb_udp_entry *entries;
+	uint8_t *keepers;           /* atomic; by entry: 1 + the index of its keeper, or 0 */
+	struct lb_udp_lanes *lanes; /* NULL: there is only one shard */
+	struct lb_udp_ranges *ranges;
+	struct lb_select_observer observer;
+
+	/* These change only in a halt. */
+	bool is_halted;
+	uint64_t finish_ns; /* when the daemon took the last question; 0: not yet */
+	struct lb_list listeners;
+	struct lb_udp_listener *by_port[UINT16_MAX + 1];
+
+	/* Only the home uses these. */
+	bool others_run, others_wait;
+	uint32_t halts;
+	pthread_barrier_t barrier; /* all workers pass it when a halt begins, and when it ends */
+	struct lb_list closed;     /* listeners that events of this iteration may still point to */
+	struct lb_task free_closed;
+	struct lb_timer caught_up; /* gives the listeners their usual buffers after a takeover */
+	uint32_t witnesses;        /* listeners that have one */
+	uint32_t flow_sockets_count;
+	struct lb_udp_flow_socket flow_sockets[LB_UDP_FLOW_SOCKETS];
+
+	/* These are atomic. */
+	uint32_t dealt;        /* new clients that were dealt out: see turn.h */
+	uint64_t warn_ms[2];   /* no warning before then: of ports, of the table */
+	uint64_t firewall_ms;  /* when the firewall last changed */
+	uint64_t nat_until_ms; /* so long this host is taken to translate our datagrams */
+	uint64_t many_ms[LB_UDP_BUSY_RULES];     /* when a rule last had many new flows */
+	uint64_t error_ns[LB_UDP_BACKEND_LISTS]; /* the last error of the flows of such a list */
+
+	pthread_mutex_t ring_lock;
+	/* Anybody can forge a flood, so all shards together write the lines of one worker. */
+	pthread_mutex_t refusals_lock;
+	struct lb_refusal_lines refusals;
+	/*
+	 * For the members below, lb_udp_meta.used and lb_source.picked. A thread may take it while
+	 * it has the lock of the ports.
+	 */
+	pthread_mutex_t lock;
+	struct lb_list free; /* the entries below lb_udp_meta.used that are FREE */
+	uint64_t free_count; /* any thread reads it */
+	struct lb_udp_silences silences;
+	/* The flows with two ports, hashed by lb_udp_socket_key(): see client_port.h. */
+	uint32_t translated_count;
+	struct lb_udp_entry *translated[1u << 17];
+};
+
+/* A shard: see shard.h. */
 struct lb_udp {
-	struct lb_udp_opts opts;
-	struct lb_flow_store store;
+	struct lb_udp_opts opts; /* with the account of its own worker */
+	struct lb_udp_common *common;
+	struct lb_udp *home;
+	uint32_t index;               /* in common->shards */
+	struct lb_udp_entry *entries; /* of all shards */
 	struct lb_loop *loop;
+	struct lb_udp_inbox inbox;
+	struct lb_flow_store store;
 	bool paused; /* another daemon may write the table and read the sockets: see adopt.h */
 	struct lb_udp_offload *offload; /* NULL: the kernel forwards nothing */
 	struct lb_udp_io *io;
-	struct lb_udp_outboxes *outboxes;
-	struct lb_task flush;
+	struct lb_udp_lane *lanes_done; /* they wait for the next flush */
+	struct lb_task flush, halt;
 	struct lb_udp_ports *ports;
-	struct lb_udp_ranges *ranges;
 	struct lb_udp_evict *evict;
 	struct lb_udp_tracked *tracked;
-	struct lb_udp_entry *entries;
 	struct lb_list open; /* struct lb_udp_entry, oldest first */
-	struct lb_list free; /* those below lb_udp_meta.used that are FREE */
-	struct lb_list listeners;
-	struct lb_list closed; /* listeners that events of this iteration may still point to */
-	struct lb_task free_closed;
-	struct lb_timer caught_up; /* gives the listeners their usual buffers after a takeover */
 	struct lb_udp_backlog backlog;
 	struct lb_udp_sweep sweep;
 	struct lb_udp_eligible eligible[64]; /* a cache */
 	uint64_t stop_ns;                    /* when the daemon began to drain; 0: it serves */
-	uint64_t finish_ns;                  /* when it took the last question; 0: not yet */
-	uint64_t awaited_count;              /* see struct lb_udp_report */
-	uint32_t flow_sockets_count;
-	struct lb_udp_flow_socket flow_sockets[LB_UDP_FLOW_SOCKETS];
 	struct lb_timer drain;
 	struct lb_flow_cursor drain_at;
-	uint64_t open_count, free_count, late; /* see struct lb_udp_report; any thread reads them */
-	uint64_t on_path[LB_CARRIER_MAX_];     /* the same */
-	uint64_t warn_ms[2];                   /* no warning before then: of ports, of the table */
-	uint64_t scarce_until_ns;              /* no entry is prepared before then */
-	uint64_t routed_ns;                    /* when routes last changed, which ends all leases */
-	uint64_t many_ms[LB_UDP_BUSY_RULES];   /* atomic: when a rule last had many new flows */
-	uint32_t witnesses;                    /* listeners that have one */
-	uint32_t stockers_end;                 /* the stockers from this one on are NULL */
-	/* The flows with two ports, hashed by lb_udp_socket_key(): see client_port.h. */
-	uint32_t translated_count;
-	struct lb_udp_entry *translated[1u << 17];
+	/* See struct lb_udp_report. Any thread reads them. */
+	uint64_t open_count, awaited_count, late, sent;
+	uint64_t on_path[LB_CARRIER_MAX_];
+	/* Only the home has stocks. */
+	uint64_t scarce_until_ns; /* no entry is prepared before then */
+	uint64_t routed_ns;       /* when routes last changed, which ends all leases */
+	uint32_t stockers_end;    /* atomic: the stockers from this one on are NULL */
 	struct lb_udp_stocker *stockers[LB_UDP_STOCKS];
 	struct lb_list by_backend[LB_UDP_BACKEND_LISTS]; /* open flows: lb_udp_flows_at() */
-	uint64_t error_ns[LB_UDP_BACKEND_LISTS]; /* the last error of the flows of such a list */
-	struct lb_udp_silences silences;
-	struct lb_udp_listener *by_port[UINT16_MAX + 1];
 };
 
 static inline uint32_t lb_udp_number(const struct lb_udp_entry *e)
@@ -222,7 +272,7 @@ static inline struct lb_udp_flow *lb_udp_flow_of(const struct lb_udp_entry *e)
 
 static inline struct lb_udp_flow_socket *lb_udp_flow_socket_of(const struct lb_udp_entry *e)
 {
-	return e->socket ? &e->udp->flow_sockets[e->socket - 1] : NULL;
+	return e->socket ? &e->udp->common->flow_sockets[e->socket - 1] : NULL;
 }
 
 /* Whether the flows of <rule> end with their last answer. */
@@ -252,26 +302,51 @@ static inline enum lb_carrier_id lb_udp_kernel_path(const struct lb_udp_flow *f)
 /* Counts the flow that the kernel has begun with the prepared entry <e>, like any other. */
 void lb_udp_enter_begun(struct lb_udp_entry *e);
 
-/* Returns the entry that takes datagrams with <key> from <leg>; NULL: there is none. */
-static inline struct lb_udp_entry *lb_udp_find(struct lb_udp *u, unsigned int leg,
-					       const struct lb_udp_key *key)
+/* Returns the shard that keeps <entry>. NULL: it is FREE, or LB_UDP_NO_ENTRY. */
+static inline struct lb_udp *lb_udp_keeper(const struct lb_udp *u, uint32_t entry)
 {
-	uint32_t entry = lb_udp_table_find(&u->opts.table, leg, key);
+	const struct lb_udp_common *c = u->common;
+	uint8_t keeper = 0;
 
-	if (entry == LB_UDP_NO_ENTRY)
+	if (entry != LB_UDP_NO_ENTRY)
+		keeper = __atomic_load_n(&c->keepers[entry], __ATOMIC_ACQUIRE);
+	return keeper ? c->shards[keeper - 1] : NULL;
+}
+
+static inline void lb_udp_set_keeper(const struct lb_udp *u, uint32_t entry,
+				     const struct lb_udp *keeper)
+{
+	__atomic_store_n(&u->common->keepers[entry], keeper ? keeper->index + 1 : 0,
+			 __ATOMIC_RELEASE);
+}
+
+/* Returns the <entry> that the index has led to, if <u> keeps it; else NULL. */
+static inline struct lb_udp_entry *lb_udp_kept(struct lb_udp *u, uint32_t entry)
+{
+	if (lb_udp_keeper(u, entry) != u)
 		return NULL;
 	if (u->entries[entry].pick)
 		lb_udp_enter_begun(&u->entries[entry]);
 	return &u->entries[entry];
 }
 
+/* Returns the entry of <u> that takes datagrams with <key> from <leg>; NULL: there is none. */
+static inline struct lb_udp_entry *lb_udp_find(struct lb_udp *u, unsigned int leg,
+					       const struct lb_udp_key *key)
+{
+	return lb_udp_kept(u, lb_udp_table_find(&u->opts.table, leg, key));
+}
+
 /* --- listener.c ------------------------------------------------------------------------------- */
 
 /* Returns the listener that gets datagrams to <own>; NULL: there is none. */
 struct lb_udp_listener *lb_udp_listener_at(struct lb_udp *u, const struct lb_addr *own);
+/* Lets the reader of <l> watch it, or ends that. */
+void lb_udp_listener_watch(struct lb_udp_listener *l);
+void lb_udp_listener_unwatch(struct lb_udp_listener *l);
 /* Whether the datagrams of <l> have to wait in its socket. It is then not read for a moment. */
 bool lb_udp_listener_waits(struct lb_udp_listener *l);
-/* Returns another socket at <own>, which is an address of <l>, or -errno. */
+/* Returns another socket at <own>, which is an address of <l>, or -errno. In a halt. */
 int lb_udp_listener_bind_beside(const struct lb_udp_listener *l, const struct lb_addr *own);
 /* Forwards the questions that have come. The kernel refuses further ones at our own sockets. */
 void lb_udp_listeners_refuse_questions(struct lb_udp *u);
@@ -289,7 +364,7 @@ bool lb_udp_is_needed(const struct lb_udp_entry *e, uint64_t since_ns);
 
 /* --- flow_socket.c ---------------------------------------------------------------------------- */
 
-/* Gives <e> a socket in place of <l>, for up to `timeouts.drain_ms`. False: it gets none. */
+/* In a halt, gives <e> a socket in place of <l>, for `timeouts.drain_ms`. False: it gets none. */
 bool lb_udp_flow_socket_open(struct lb_udp_entry *e, const struct lb_udp_listener *l);
 /* Closes the flow sockets with <port> (0: all). Their flows end, unless they have a listener. */
 void lb_udp_close_flow_sockets(struct lb_udp *u, uint16_t port);
@@ -298,16 +373,16 @@ void lb_udp_flow_socket_leave(struct lb_udp_entry *e);
 
 /* --- forward.c -------------------------------------------------------------------------------- */
 
-/* Forwards up to <most> messages of <l>, at most LB_UDP_BATCH. Returns their number. */
-uint32_t lb_udp_read_listener(struct lb_udp_listener *l, uint32_t most);
+/* Forwards a batch of <l>, in a halt. */
+void lb_udp_read_listener(struct lb_udp_listener *l);
 void lb_udp_on_listener(struct lb_watch *w, uint32_t events);
 void lb_udp_on_flow_socket(struct lb_watch *w, uint32_t events);
 void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events);
 /*
  * Forwards the answers that still wait at the port of <e>, whose rest is over. They have come in
- * time, and must not go to the port's next client.
+ * time, and must not go to the port's next client. False: some may still be on their way.
  */
-void lb_udp_catch_up(struct lb_udp_entry *e);
+bool lb_udp_catch_up(struct lb_udp_entry *e);
 /* The callbacks of struct lb_udp_sender. */
 void lb_udp_before_sending(void *arg, const struct lb_udp_parcel *all, uint32_t count);
 void lb_udp_on_unsent(void *arg, uint64_t tag, const struct lb_udp_message *m, int error);
@@ -323,9 +398,14 @@ struct lb_udp_client {
 	struct lb_udp_key key;
 	/* Owned, and the flow takes it over. With a history the client pays no token again. */
 	struct lb_udp_history *history;
+	struct lb_udp_question *question; /* NULL: it is a retry, which cannot be passed on */
+	struct lb_udp *onward;            /* result: this shard must give the client its flow */
 };
 
-/* Returns the client's open flow, which may be new. NULL: it was refused, and that is counted. */
+/*
+ * Returns the client's open flow, which may be new. The client's lane must end at <u>. NULL: it has
+ * to go c->onward, or it was refused and that is counted.
+ */
 struct lb_udp_entry *lb_udp_flow_for(struct lb_udp *u, struct lb_udp_client *c);
 /*
  * Gives the flow <e> a backend that is not in its history. Returns its new entry, and <e> rests.
@@ -344,8 +424,8 @@ bool lb_udp_lost_source(const struct lb_udp_entry *e, bool failed);
 bool lb_udp_source_is_outdated(const struct lb_udp_entry *e);
 struct lb_source;
 /* Returns the address that datagrams of <s> leave from. It has no family without a route to <b>. */
-const struct lb_addr *lb_udp_source_address(const struct lb_udp *u, const struct lb_backend *b,
-					    struct lb_source *s);
+struct lb_addr lb_udp_source_address(const struct lb_udp *u, const struct lb_backend *b,
+				     struct lb_source *s);
 
 /* --- retry.c ---------------------------------------------------------------------------------- */
 
@@ -361,6 +441,12 @@ void lb_udp_history_free(struct lb_udp_history **h);
 
 /* --- passive.c -------------------------------------------------------------------------------- */
 
+/* When <b> has last answered any client. */
+static inline uint64_t lb_udp_answered_ns(const struct lb_backend *b)
+{
+	return __atomic_load_n(&b->answered_ns, __ATOMIC_RELAXED);
+}
+
 /* Further answers have come for the open flow <e>. */
 void lb_udp_heard(struct lb_udp_entry *e);
 /* The open flow <e> has lasted for a second, or for its idle time, and ICMP has not refused it. */
@@ -375,10 +461,12 @@ bool lb_udp_still_waits(const struct lb_udp_entry *e);
 
 /* --- flow.c ----------------------------------------------------------------------------------- */
 
-/* Returns the entry with the number <entry>, which holds nothing and is in no list. */
+/* Makes <u> the keeper of <entry>, and returns it. It holds nothing and is in no list. */
 struct lb_udp_entry *lb_udp_entry_init(struct lb_udp *u, uint32_t entry);
 /* Takes a FREE entry, with nothing filled in. NULL: the table is full. */
 struct lb_udp_entry *lb_udp_entry_take(struct lb_udp *u);
+/* Adds <e>, which is FREE, to the free entries. */
+void lb_udp_entry_set_free(struct lb_udp_entry *e);
 /* Gives back <e> and its port. It holds nothing else. */
 void lb_udp_entry_give_back(struct lb_udp_entry *e);
 /* Begins to time <e>, whose flow is OPEN. */

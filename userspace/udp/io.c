@@ -21,8 +21,6 @@
 /* The largest datagram fits. The cache line more keeps the buffers in different cache sets. */
 #define BUFFER_BYTES (65536u + 64u)
 #define QUEUE_MAX    LB_UDP_SEND_MAX
-/* While the outboxes hold parcels, they are looked at so often. */
-#define TICK_MS 1u
 /* Datagrams up to this size fit into the smallest MTU of IPv6, so the kernel can segment them. */
 #define JOIN_BYTES 1232u
 /* Many flows share the buffers of a socket. These hold some thousand small datagrams. */
@@ -46,14 +44,10 @@ struct io_frame {
 };
 
 struct lb_udp_io {
-	struct lb_loop *loop;
 	struct lb_udp_sender sender;
-	struct lb_udp_outboxes *outboxes;
-	struct lb_timer tick;
 	uint32_t used; /* buffers that may hold a payload */
 	uint32_t queued;
 	struct lb_udp_parcel queue[QUEUE_MAX];
-	struct lb_udp_mark *marks[QUEUE_MAX];
 	struct mmsghdr headers[LB_UDP_BATCH];
 	struct io_frame frames[LB_UDP_BATCH];
 	uint8_t buffers[BUFFERS][BUFFER_BYTES];
@@ -108,25 +102,13 @@ int lb_udp_socket_report_ports(struct lb_udp_socket s)
 				   : io_turn_on(s.fd, SOL_IPV6, IPV6_RECVORIGDSTADDR);
 }
 
-static void io_on_tick(struct lb_timer *t)
-{
-	struct lb_udp_io *io = lb_container_of(t, struct lb_udp_io, tick);
-
-	lb_udp_outboxes_tick(io->outboxes);
-	lb_udp_io_pass_on(io);
-}
-
-int lb_udp_io_new(struct lb_udp_io **ret, struct lb_loop *loop, const struct lb_udp_sender *sender,
-		  struct lb_udp_outboxes *outboxes)
+int lb_udp_io_new(struct lb_udp_io **ret, const struct lb_udp_sender *sender)
 {
 	struct lb_udp_io *io = calloc(1, sizeof(*io));
 
 	if (!io)
 		return -ENOMEM;
-	io->loop = loop;
 	io->sender = *sender;
-	io->outboxes = outboxes;
-	lb_timer_init(&io->tick, io_on_tick);
 	*ret = io;
 	return 0;
 }
@@ -142,7 +124,7 @@ void lb_udp_io_free(struct lb_udp_io **io)
 static void io_expect(struct lb_udp_io *io, uint32_t count)
 {
 	if (io->used + count > BUFFERS)
-		lb_udp_io_pass_on(io);
+		lb_udp_io_flush(io);
 	if (!io->queued)
 		io->used = 0;
 	for (uint32_t i = 0; i < count; i++) {
@@ -294,81 +276,37 @@ bool lb_udp_io_receive_error(struct lb_udp_io *io, struct lb_udp_socket s, struc
 
 /* --- sending ---------------------------------------------------------------------------------- */
 
-/* With <shares>, assistants may get the parcels. The reports of errors may queue further ones. */
-static void io_empty_queue(struct lb_udp_io *io, bool shares)
+/* The reports of errors may queue further parcels, but a client has few tries. */
+void lb_udp_io_flush(struct lb_udp_io *io)
 {
 	while (io->queued) {
-		uint32_t count = lb_udp_outboxes_take(io->outboxes, io->queue, io->marks,
-						      io->queued, shares, lb_loop_now_ms(io->loop));
 		struct lb_udp_parcel failed[QUEUE_MAX];
 		uint32_t failures = 0;
 
-		lb_udp_send_all(&io->sender, io->queue, count);
-		for (uint32_t i = 0; i < count; i++)
-			if (io->queue[i].error)
-				failed[failures++] = io->queue[i];
+		lb_udp_send_all(&io->sender, io->queue, io->queued);
+		for (const struct lb_udp_parcel *p = io->queue; p < io->queue + io->queued; p++) {
+			if (p->error)
+				failed[failures++] = *p;
+			if (p->parcels)
+				__atomic_fetch_sub(p->parcels, 1, __ATOMIC_RELEASE);
+		}
 		io->queued = 0;
 		for (const struct lb_udp_parcel *p = failed; p < failed + failures; p++)
 			io->sender.unsent(io->sender.arg, p->tag, &p->message, p->error);
 	}
 }
 
-/*
- * An assistant may have got the error that ICMP has left in the socket for another flow: reading
- * the error queue sets it anew (sock_dequeue_err_skb). So the parcel gets a try without a race.
- */
-static void io_send_again(struct lb_udp_io *io, struct lb_udp_parcel *p)
-{
-	if (p->error == EAGAIN)
-		return;
-	lb_udp_outboxes_settle(io->outboxes);
-	p->error = 0;
-	lb_udp_send_all(&io->sender, p, 1);
-}
-
-static void io_report_errors_of_outboxes(struct lb_udp_io *io)
-{
-	struct lb_udp_parcel p;
-
-	for (void *payload; (payload = lb_udp_outboxes_collect(io->outboxes, &p)); free(payload)) {
-		io_send_again(io, &p);
-		if (p.error)
-			io->sender.unsent(io->sender.arg, p.tag, &p.message, p.error);
-		io_empty_queue(io, false);
-	}
-}
-
-void lb_udp_io_pass_on(struct lb_udp_io *io)
-{
-	io_empty_queue(io, true);
-	io_report_errors_of_outboxes(io);
-	if (!lb_udp_outboxes_are_busy(io->outboxes))
-		lb_timer_stop(io->loop, &io->tick);
-	else if (!io->tick.armed)
-		lb_timer_start(io->loop, &io->tick, TICK_MS);
-}
-
-/* A parcel goes into an outbox again only after a failure, and a client has few tries. */
-void lb_udp_io_flush(struct lb_udp_io *io)
-{
-	io_empty_queue(io, false);
-	while (lb_udp_outboxes_are_busy(io->outboxes)) {
-		lb_udp_outboxes_settle(io->outboxes);
-		io_report_errors_of_outboxes(io);
-	}
-	lb_timer_stop(io->loop, &io->tick);
-}
-
-void lb_udp_io_send(struct lb_udp_io *io, const struct lb_udp_parcel *p, struct lb_udp_mark *mark)
+void lb_udp_io_send(struct lb_udp_io *io, const struct lb_udp_parcel *p)
 {
 	uint32_t count = p->prefix.bytes ? lb_udp_message_count(&p->message) : 1;
 
+	if (p->parcels)
+		__atomic_fetch_add(p->parcels, count, __ATOMIC_RELAXED);
 	for (uint32_t i = 0; i < count; i++) {
 		io->queue[io->queued] = *p;
 		if (p->prefix.bytes)
 			io->queue[io->queued].message = lb_udp_message_at(&p->message, i);
-		io->marks[io->queued++] = mark;
-		if (io->queued == QUEUE_MAX)
-			lb_udp_io_pass_on(io);
+		if (++io->queued == QUEUE_MAX)
+			lb_udp_io_flush(io);
 	}
 }

@@ -1,15 +1,16 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Receives datagrams in batches, with recvmmsg(2) and UDP_GRO, and queues those that are to be
- * sent. A payload stays in the buffer that received it until it is sent, or copied into an outbox
- * (outbox.h). This file knows no flow. One thread.
+ * sent. A payload stays in the buffer that received it until it is sent.
+ * This file knows no flow. One thread.
  */
 #ifndef LB_UDP_IO_H
 #define LB_UDP_IO_H
 
+#include <stdbool.h>
 #include <stdint.h>
 
-#include "udp/outbox.h"
+#include "udp/send.h"
 
 /* Most messages that one call receives. */
 #define LB_UDP_BATCH 32u
@@ -30,9 +31,8 @@ void lb_udp_socket_serve_many(struct lb_udp_socket s);
 
 struct lb_udp_io;
 
-/* <loop> is that of the thread that uses it. <outboxes> is borrowed. Returns 0 or -ENOMEM. */
-int lb_udp_io_new(struct lb_udp_io **ret, struct lb_loop *loop, const struct lb_udp_sender *sender,
-		  struct lb_udp_outboxes *outboxes);
+/* Returns 0 or -ENOMEM. */
+int lb_udp_io_new(struct lb_udp_io **ret, const struct lb_udp_sender *sender);
 /* Call this after a flush. Does nothing for NULL inside. */
 void lb_udp_io_free(struct lb_udp_io **io);
 
@@ -62,13 +62,11 @@ bool lb_udp_io_receive_error(struct lb_udp_io *io, struct lb_udp_socket s,
 			     struct lb_udp_error *ret);
 
 /*
- * Queues <p>. A full queue is passed on, so <unsent> may be called. Parcels with the same socket
- * and <mark> leave in their order. With a prefix, each datagram leaves on its own, behind a copy of
- * it, and <unsent> gets it without the prefix.
+ * Queues <p>. A full queue is flushed, so <unsent> may be called. Parcels with the same socket
+ * leave in their order. With a prefix, each datagram leaves on its own, behind a copy of it, and
+ * <unsent> gets it without the prefix.
  */
-void lb_udp_io_send(struct lb_udp_io *io, const struct lb_udp_parcel *p, struct lb_udp_mark *mark);
-/* Empties the queue. Its parcels may leave a little later: lb_udp_outboxes_hold(). */
-void lb_udp_io_pass_on(struct lb_udp_io *io);
+void lb_udp_io_send(struct lb_udp_io *io, const struct lb_udp_parcel *p);
 /* Returns when all parcels have left, and all errors are reported. Call this before close(2). */
 void lb_udp_io_flush(struct lb_udp_io *io);
 

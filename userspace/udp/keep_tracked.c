@@ -42,13 +42,19 @@ static const char *const tracked_sysctls[SETTINGS] = {
 	[COUNT] = "net/netfilter/nf_conntrack_count",
 };
 
-struct lb_udp_tracked {
-	int fds[SETTINGS]; /* atomic; below 0: not open */
-	uint64_t settings_until_ms;
-	uint64_t timeout_ms[2]; /* what a datagram gives an entry; [1]: in a stream */
+/* What all shards share. All members are atomic. */
+struct tracked_common {
+	int fds[SETTINGS]; /* below 0: not open */
 	bool told_of_budget, told_of_rights;
 	uint32_t streams;                      /* flows with LB_UDP_EXTENDED */
 	uint32_t budgeted, budgeted_of[RULES]; /* flows with LB_UDP_EXTENDED_ON_BUDGET */
+};
+
+struct lb_udp_tracked {
+	struct tracked_common *common; /* <of_home> in the home */
+	struct tracked_common of_home;
+	uint64_t settings_until_ms;
+	uint64_t timeout_ms[2]; /* what a datagram gives an entry; [1]: in a stream */
 	/* The entries that are renewed at the end of this iteration. */
 	struct lb_task flush;
 	uint32_t count;
@@ -148,8 +154,8 @@ static uint64_t tracked_earned_ms(const struct lb_udp_entry *e)
 
 static uint64_t tracked_read(const struct lb_udp_tracked *t, enum tracked_setting s, int otherwise)
 {
-	return (uint64_t)lb_sysctl_read_number(__atomic_load_n(&t->fds[s], __ATOMIC_ACQUIRE),
-					       otherwise);
+	return (uint64_t)lb_sysctl_read_number(
+		__atomic_load_n(&t->common->fds[s], __ATOMIC_ACQUIRE), otherwise);
 }
 
 /* Reads the host's settings when they are due. Returns whether it has. */
@@ -165,39 +171,50 @@ static bool tracked_read_settings(struct lb_udp_tracked *t, uint64_t now_ms)
 
 /* --- extensions ------------------------------------------------------------------------------- */
 
+static void tracked_add(uint32_t *count, uint32_t more)
+{
+	if (more)
+		__atomic_fetch_add(count, more, __ATOMIC_RELAXED);
+}
+
+static uint32_t tracked_count(const uint32_t *count)
+{
+	return __atomic_load_n(count, __ATOMIC_RELAXED);
+}
+
 static void tracked_set_extension(struct lb_udp_entry *e, enum lb_udp_extension to)
 {
-	struct lb_udp_tracked *t = e->udp->tracked;
+	struct tracked_common *t = e->udp->tracked->common;
 	uint32_t more = (uint32_t)((to == LB_UDP_EXTENDED_ON_BUDGET) -
 				   (e->extension == LB_UDP_EXTENDED_ON_BUDGET));
 
-	t->streams += (uint32_t)((to == LB_UDP_EXTENDED) - (e->extension == LB_UDP_EXTENDED));
-	t->budgeted += more;
-	t->budgeted_of[e->rule->index % RULES] += more;
+	tracked_add(&t->streams,
+		    (uint32_t)((to == LB_UDP_EXTENDED) - (e->extension == LB_UDP_EXTENDED)));
+	tracked_add(&t->budgeted, more);
+	tracked_add(&t->budgeted_of[e->rule->index % RULES], more);
 	e->extension = to;
 }
 
 /* A rule gets no more of the budget than it leaves free, so a crowd leaves room for other rules. */
 static enum lb_udp_extension tracked_ask_extension(const struct lb_udp_entry *e)
 {
-	struct lb_udp_tracked *t = e->udp->tracked;
+	struct tracked_common *t = e->udp->tracked->common;
 	const struct lb_conntrack_fill fill = lb_conntrack_fill();
-	uint32_t own = t->budgeted_of[e->rule->index % RULES];
-	uint32_t other_streams = t->streams - (e->extension == LB_UDP_EXTENDED);
+	uint32_t own = tracked_count(&t->budgeted_of[e->rule->index % RULES]);
+	uint32_t other_streams = tracked_count(&t->streams) - (e->extension == LB_UDP_EXTENDED);
 
 	if (tracked_is_stream(e)) {
 		/* A table may only seem full, of entries that have expired or can be dropped. */
 		if (other_streams < fill.most / STREAMS_SHARE ||
 		    fill.entries <= fill.most - fill.most / 4)
 			return LB_UDP_EXTENDED;
-	} else if (e->extension || t->budgeted + own < fill.most / BUDGET_SHARE) {
+	} else if (e->extension || tracked_count(&t->budgeted) + own < fill.most / BUDGET_SHARE) {
 		return LB_UDP_EXTENDED_ON_BUDGET;
 	}
-	if (!t->told_of_budget)
+	if (!__atomic_exchange_n(&t->told_of_budget, true, __ATOMIC_RELAXED))
 		lb_info("rule %s: conntrack has no room to keep further silent UDP flows; if "
 			"backends send after a pause, raise net.netfilter.nf_conntrack_max",
 			e->rule->config->name);
-	t->told_of_budget = true;
 	return LB_UDP_NOT_EXTENDED;
 }
 
@@ -205,13 +222,14 @@ static enum lb_udp_extension tracked_ask_extension(const struct lb_udp_entry *e)
 static void tracked_check_rights(const struct lb_udp_entry *e)
 {
 	struct lb_udp_tracked *t = e->udp->tracked;
+	bool *told = &t->common->told_of_rights;
 
-	if (t->told_of_rights || !lb_conntrack_is_denied() ||
+	if (__atomic_load_n(told, __ATOMIC_RELAXED) || !lb_conntrack_is_denied() ||
 	    tracked_wanted_ms(e) <= t->timeout_ms[0] ||
 	    !tracked_read_settings(t, lb_loop_now_ms(e->udp->loop)))
 		return;
-	t->told_of_rights = tracked_wanted_ms(e) > t->timeout_ms[0] && tracked_read(t, COUNT, 0);
-	if (t->told_of_rights)
+	if (tracked_wanted_ms(e) > t->timeout_ms[0] && tracked_read(t, COUNT, 0) &&
+	    !__atomic_exchange_n(told, true, __ATOMIC_RELAXED))
 		lb_warn("rule %s: the firewall may forget a silent UDP flow after %u s; to keep "
 			"it, the daemon needs CAP_NET_ADMIN and the module nf_conntrack_netlink",
 			e->rule->config->name, (unsigned int)(t->timeout_ms[0] / 1000));
@@ -285,18 +303,21 @@ void lb_udp_tracked_leave(struct lb_udp_entry *e)
 int lb_udp_tracked_new(struct lb_udp *u)
 {
 	u->tracked = calloc(1, sizeof(*u->tracked));
-	for (size_t i = 0; u->tracked && i < SETTINGS; i++)
-		u->tracked->fds[i] = -1;
-	return u->tracked ? 0 : -ENOMEM;
+	if (!u->tracked)
+		return -ENOMEM;
+	for (size_t i = 0; i < SETTINGS; i++)
+		u->tracked->of_home.fds[i] = -1;
+	u->tracked->common = &u->home->tracked->of_home;
+	return 0;
 }
 
 void lb_udp_tracked_open_settings(struct lb_udp *u)
 {
 	lb_conntrack_open();
 	for (size_t i = 0; i < SETTINGS; i++)
-		if (u->tracked->fds[i] < 0)
-			__atomic_store_n(&u->tracked->fds[i], lb_sysctl_open(tracked_sysctls[i]),
-					 __ATOMIC_RELEASE);
+		if (u->tracked->of_home.fds[i] < 0)
+			__atomic_store_n(&u->tracked->of_home.fds[i],
+					 lb_sysctl_open(tracked_sysctls[i]), __ATOMIC_RELEASE);
 }
 
 void lb_udp_tracked_flush(struct lb_udp *u)
@@ -308,6 +329,6 @@ void lb_udp_tracked_flush(struct lb_udp *u)
 void lb_udp_tracked_free(struct lb_udp *u)
 {
 	for (size_t i = 0; u->tracked && i < SETTINGS; i++)
-		lb_cleanup_close(&u->tracked->fds[i]);
+		lb_cleanup_close(&u->tracked->of_home.fds[i]);
 	free(LB_TAKE_PTR(u->tracked));
 }

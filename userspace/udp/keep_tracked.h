@@ -18,7 +18,7 @@
 #include "host/tuple.h"
 #include "udp/internal.h"
 
-/* Sets u->tracked. Returns 0 or -ENOMEM. */
+/* Sets u->tracked, first that of the home. Returns 0 or -ENOMEM. */
 int lb_udp_tracked_new(struct lb_udp *u);
 /*
  * Opens the sysctls of conntrack, which no worker may (Landlock). Until then Linux's defaults are

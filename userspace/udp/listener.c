@@ -12,6 +12,8 @@
 #include "udp/nat/prepare.h"
 #include "udp/range.h"
 #include "udp/report.h"
+#include "udp/shard.h"
+#include "udp/turn.h"
 
 /* So long a listener is not read while its datagrams have to wait. */
 #define HELD_MS    1u
@@ -45,10 +47,10 @@ static int listener_bind(const struct lb_addr *addr, bool shared, bool beside, b
 /* The socket keeps SO_REUSEADDR, because those of further flows come beside it. */
 int lb_udp_listener_bind_beside(const struct lb_udp_listener *l, const struct lb_addr *own)
 {
-	const struct lb_udp_port *port = lb_udp_ports_find(l->udp->ports, lb_addr_port(own));
+	const struct lb_udp_port *port = lb_udp_ports_find(l->reader->ports, lb_addr_port(own));
 	int beside = port && lb_udp_is_by_range(l, own) ? port->socket.fd : l->socket.fd, fd;
 
-	lb_udp_range_yield(l->udp, lb_addr_port(own));
+	lb_udp_range_yield(l->reader, lb_addr_port(own));
 	(void)listener_set(beside, SOL_SOCKET, SO_REUSEADDR, 1);
 	fd = listener_bind(own, l->shared, true, true);
 	(void)listener_set(beside, SOL_SOCKET, SO_REUSEADDR, 0);
@@ -57,17 +59,32 @@ int lb_udp_listener_bind_beside(const struct lb_udp_listener *l, const struct lb
 	return fd;
 }
 
+void lb_udp_listener_watch(struct lb_udp_listener *l)
+{
+	if (lb_watch_add(l->reader->loop, &l->watch, l->socket.fd, EPOLLIN, lb_udp_on_listener))
+		lb_timer_start(l->reader->loop, &l->wait, HELD_MS);
+}
+
+void lb_udp_listener_unwatch(struct lb_udp_listener *l)
+{
+	lb_timer_stop(l->reader->loop, &l->wait);
+	lb_watch_remove(l->reader->loop, &l->watch);
+}
+
 static void listener_on_waited(struct lb_timer *t)
 {
 	struct lb_udp_listener *l = lb_container_of(t, struct lb_udp_listener, wait);
 
-	lb_udp_watch_resume(l->udp->loop, &l->watch);
+	if (l->watch.fn)
+		lb_udp_watch_resume(l->reader->loop, &l->watch);
+	else
+		lb_udp_listener_watch(l);
 }
 
 /* Questions that would get no answer stay in the socket, for a daemon that inherits it. */
 static bool listener_is_done(const struct lb_udp_listener *l)
 {
-	return l->udp->finish_ns && lb_udp_counts_answers(l->rule);
+	return l->reader->common->finish_ns && lb_udp_counts_answers(l->rule);
 }
 
 bool lb_udp_listener_waits(struct lb_udp_listener *l)
@@ -75,11 +92,11 @@ bool lb_udp_listener_waits(struct lb_udp_listener *l)
 	bool done = listener_is_done(l);
 
 	/* While the rule is held, flows of the old backend have yet to end. */
-	if (!done && !lb_select_is_held(l->rule->select))
+	if (!done && !lb_select_is_held(l->rule->select) && !lb_udp_inboxes_are_full(l->reader))
 		return false;
-	lb_udp_watch_pause(l->udp->loop, &l->watch);
+	lb_udp_watch_pause(l->reader->loop, &l->watch);
 	if (!l->wait.armed)
-		lb_timer_start(l->udp->loop, &l->wait, done ? STOPPED_MS : HELD_MS);
+		lb_timer_start(l->reader->loop, &l->wait, done ? STOPPED_MS : HELD_MS);
 	return true;
 }
 
@@ -109,17 +126,12 @@ int lb_udp_listener_new(struct lb_udp_listener **ret, const struct lb_rule *rule
 	return 0;
 }
 
-int lb_udp_listener_open(struct lb_udp_listener **ret, struct lb_udp *u, struct lb_bound *bound,
-			 const struct lb_rule *rule, const struct lb_addr *addr, bool shared)
+/* Binds a listener where the local <port> has a socket, or NULL. Returns the socket or -errno. */
+static int listener_bind_at(struct lb_bound *bound, const struct lb_addr *addr, bool shared,
+			    const struct lb_udp_port *port)
 {
-	const struct lb_udp_port *port = u ? lb_udp_ports_find(u->ports, lb_addr_port(addr)) : NULL;
-	int beside, fd, err;
+	int beside = lb_bound_make_room(bound, addr, !shared && !port), fd;
 
-	if (u) {
-		lb_udp_close_flow_sockets(u, lb_addr_port(addr));
-		lb_udp_range_yield(u, lb_addr_port(addr));
-	}
-	beside = lb_bound_make_room(bound, addr, !shared && !port);
 	if (beside < 0)
 		return beside;
 	/* The flows of this port give way, but bind(2) needs SO_REUSEADDR at both sockets. */
@@ -130,6 +142,29 @@ int lb_udp_listener_open(struct lb_udp_listener **ret, struct lb_udp *u, struct 
 		(void)listener_set(port->socket.fd, SOL_SOCKET, SO_REUSEADDR, 0);
 	if (beside)
 		lb_bound_close_up(bound, addr);
+	return fd;
+}
+
+static int listener_bind_among_ports(struct lb_udp *u, struct lb_bound *bound,
+				     const struct lb_addr *addr, bool shared)
+{
+	LB_UDP_LOCKED(lb_udp_ports_lock(u->ports));
+
+	return listener_bind_at(bound, addr, shared,
+				lb_udp_ports_find(u->ports, lb_addr_port(addr)));
+}
+
+int lb_udp_listener_open(struct lb_udp_listener **ret, struct lb_udp *u, struct lb_bound *bound,
+			 const struct lb_rule *rule, const struct lb_addr *addr, bool shared)
+{
+	int fd, err;
+
+	if (u) {
+		lb_udp_close_flow_sockets(u, lb_addr_port(addr));
+		lb_udp_range_yield(u, lb_addr_port(addr));
+	}
+	fd = u ? listener_bind_among_ports(u, bound, addr, shared)
+	       : listener_bind_at(bound, addr, shared, NULL);
 	if (fd < 0)
 		return fd;
 	err = lb_udp_listener_new(ret, rule, addr, fd);
@@ -168,7 +203,7 @@ static void listener_admit_all(int fd)
 
 void lb_udp_expect_successor(struct lb_udp *u)
 {
-	lb_list_for_each (node, &u->listeners)
+	lb_list_for_each (node, &u->common->listeners)
 		listener_admit_all(lb_container_of(node, struct lb_udp_listener, node)->socket.fd);
 	lb_udp_close_flow_sockets(u, 0);
 	lb_udp_ports_offer(u->ports, true);
@@ -177,13 +212,14 @@ void lb_udp_expect_successor(struct lb_udp *u)
 
 void lb_udp_disown_listeners(struct lb_udp *u)
 {
-	lb_list_for_each (node, &u->listeners)
+	lb_list_for_each (node, &u->common->listeners)
 		lb_container_of(node, struct lb_udp_listener, node)->is_own = false;
 }
 
 int lb_udp_listen(struct lb_udp *u, struct lb_udp_listener **pl)
 {
-	struct lb_udp_listener *l = *pl, **first = &u->by_port[lb_addr_port(&l->addr)];
+	LB_UDP_HALTED(u);
+	struct lb_udp_listener *l = *pl, **first = &u->common->by_port[lb_addr_port(&l->addr)];
 	struct lb_udp_port *port = lb_udp_ports_find(u->ports, lb_addr_port(&l->addr));
 	int err = lb_watch_add(u->loop, &l->watch, l->socket.fd, EPOLLIN, lb_udp_on_listener);
 
@@ -192,10 +228,11 @@ int lb_udp_listen(struct lb_udp *u, struct lb_udp_listener **pl)
 	if (port)
 		port->yielded = true;
 	listener_admit_all(l->socket.fd);
-	l->udp = u;
+	l->reader = u;
+	lb_udp_turn_judge(l);
 	l->next = *first;
 	*first = LB_TAKE_PTR(*pl);
-	lb_list_append(&u->listeners, &l->node);
+	lb_list_append(&u->common->listeners, &l->node);
 	if (lb_config_wide_at(l->rule->config, &l->addr))
 		lb_udp_ranges_follow(u);
 	return 0;
@@ -203,7 +240,7 @@ int lb_udp_listen(struct lb_udp *u, struct lb_udp_listener **pl)
 
 bool lb_udp_listens_at(const struct lb_udp *u, const struct lb_addr *addr)
 {
-	const struct lb_udp_listener *l = u->by_port[lb_addr_port(addr)];
+	const struct lb_udp_listener *l = u->common->by_port[lb_addr_port(addr)];
 
 	while (l && !lb_addr_equal(&l->addr, addr))
 		l = l->next;
@@ -213,7 +250,7 @@ bool lb_udp_listens_at(const struct lb_udp *u, const struct lb_addr *addr)
 void lb_udp_visit_listeners(struct lb_udp *u,
 			    void (*fn)(void *arg, const struct lb_addr *addr, int fd), void *arg)
 {
-	lb_list_for_each (node, &u->listeners) {
+	lb_list_for_each (node, &u->common->listeners) {
 		const struct lb_udp_listener *l =
 			lb_container_of(node, struct lb_udp_listener, node);
 
@@ -223,42 +260,41 @@ void lb_udp_visit_listeners(struct lb_udp *u,
 
 static void listener_free_closed(struct lb_task *t)
 {
-	struct lb_udp *u = lb_container_of(t, struct lb_udp, free_closed);
+	struct lb_udp_common *c = lb_container_of(t, struct lb_udp_common, free_closed);
 
-	for (struct lb_list *node = u->closed.next; node != &u->closed;) {
+	for (struct lb_list *node = c->closed.next; node != &c->closed;) {
 		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
 
 		node = node->next;
 		free(l);
 	}
-	lb_list_init(&u->closed);
+	lb_list_init(&c->closed);
 }
 
 static void listener_close(struct lb_udp_listener *l)
 {
-	struct lb_udp_listener **link = &l->udp->by_port[lb_addr_port(&l->addr)];
+	struct lb_udp_listener **link = &l->reader->common->by_port[lb_addr_port(&l->addr)];
 
 	while (*link != l)
 		link = &(*link)->next;
 	*link = l->next;
 	lb_list_remove(&l->node);
 	lb_udp_range_forget(l);
-	lb_timer_stop(l->udp->loop, &l->wait);
-	lb_watch_remove(l->udp->loop, &l->watch);
+	lb_udp_listener_unwatch(l);
 	close(l->socket.fd);
-	lb_list_append(&l->udp->closed, &l->node);
-	lb_loop_defer(l->udp->loop, &l->udp->free_closed, listener_free_closed);
+	lb_list_append(&l->reader->common->closed, &l->node);
+	lb_loop_defer(l->reader->loop, &l->reader->common->free_closed, listener_free_closed);
 }
 
 /* Datagrams that have come in time are forwarded, as TCP accepts the clients in a backlog. */
 static void listener_read_rest(struct lb_udp_listener *l)
 {
-	for (uint32_t i = 0; i < LAST_BATCHES && !l->udp->paused; i++) {
+	for (uint32_t i = 0; i < LAST_BATCHES && !l->reader->paused; i++) {
 		if (recv(l->socket.fd, NULL, 0, MSG_PEEK) < 0)
 			break;
-		(void)lb_udp_read_listener(l, LB_UDP_BATCH);
+		lb_udp_read_listener(l);
+		lb_udp_settle(l->reader);
 	}
-	lb_udp_io_flush(l->udp->io);
 }
 
 /* A connected socket gets only what its peer sends, here itself. It can still send to anybody. */
@@ -279,22 +315,28 @@ static struct lb_udp_listener *listener_leaving(const struct lb_udp_entry *e)
 	return lb_udp_is_needed(e, lb_loop_now_ns(e->udp->loop)) ? l : NULL;
 }
 
+static void listener_replace_for(struct lb_udp_entry *e, void *arg)
+{
+	struct lb_udp_listener *l = listener_leaving(e);
+
+	if (l)
+		l->leaves = lb_udp_flow_socket_open(e, l);
+}
+
 /* A listener stays in its group if a conversation gets no socket, and so depends on it. */
 void lb_udp_listeners_leave_group(struct lb_udp *u)
 {
-	lb_list_for_each (node, &u->listeners) {
+	bool any_leaves = false;
+
+	lb_list_for_each (node, &u->common->listeners) {
 		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
 
 		l->leaves = l->shared && !u->paused && lb_udp_has_conversations(l->rule);
+		any_leaves |= l->leaves;
 	}
-	lb_list_for_each (node, &u->open) {
-		struct lb_udp_entry *e = lb_container_of(node, struct lb_udp_entry, node);
-		struct lb_udp_listener *l = listener_leaving(e);
-
-		if (l)
-			l->leaves = lb_udp_flow_socket_open(e, l);
-	}
-	lb_list_for_each (node, &u->listeners) {
+	if (any_leaves)
+		lb_udp_visit_by_age(u, listener_replace_for, NULL);
+	lb_list_for_each (node, &u->common->listeners) {
 		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
 
 		if (l->leaves)
@@ -304,7 +346,7 @@ void lb_udp_listeners_leave_group(struct lb_udp *u)
 
 void lb_udp_listeners_refuse_questions(struct lb_udp *u)
 {
-	lb_list_for_each (node, &u->listeners) {
+	lb_list_for_each (node, &u->common->listeners) {
 		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
 
 		if (!lb_udp_counts_answers(l->rule))
@@ -314,45 +356,49 @@ void lb_udp_listeners_refuse_questions(struct lb_udp *u)
 	}
 }
 
-/* Lets the flows drain whose address has no listener from now on, oldest first. */
-static void listener_keep_flows(struct lb_udp *u,
-				bool (*covers)(const struct lb_addr *addr, void *arg), void *arg)
-{
-	lb_list_for_each (node, &u->open) {
-		struct lb_udp_entry *e = lb_container_of(node, struct lb_udp_entry, node);
-		const struct lb_addr own = lb_udp_own_of(lb_udp_flow_of(e));
-		const struct lb_udp_listener *l = lb_udp_listener_at(u, &own);
+struct listener_cover {
+	bool (*covers)(const struct lb_addr *addr, void *arg);
+	void *arg;
+};
 
-		if (l && (l->leaves || lb_udp_is_by_range(l, &own)) && !e->socket &&
-		    !covers(&own, arg) && lb_udp_is_needed(e, lb_loop_now_ns(u->loop)))
-			(void)lb_udp_flow_socket_open(e, l);
-	}
+/* Lets <e> drain if its address has no listener from now on. */
+static void listener_keep_flow(struct lb_udp_entry *e, void *arg)
+{
+	const struct listener_cover *c = arg;
+	const struct lb_addr own = lb_udp_own_of(lb_udp_flow_of(e));
+	const struct lb_udp_listener *l = lb_udp_listener_at(e->udp, &own);
+
+	if (l && (l->leaves || lb_udp_is_by_range(l, &own)) && !e->socket &&
+	    !c->covers(&own, c->arg) && lb_udp_is_needed(e, lb_loop_now_ns(e->udp->home->loop)))
+		(void)lb_udp_flow_socket_open(e, l);
 }
 
 void lb_udp_hand_listeners(struct lb_udp *u,
 			   const struct lb_rule *(*next)(const struct lb_addr *addr, void *arg),
 			   bool (*covers)(const struct lb_addr *addr, void *arg), void *arg)
 {
+	LB_UDP_HALTED(u);
 	bool any_leaves = false;
 
-	lb_udp_io_flush(u->io);
 	lb_udp_close_stocks(u);
 	lb_udp_count_overflows(u);
-	lb_list_for_each (node, &u->listeners) {
+	lb_list_for_each (node, &u->common->listeners) {
 		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
 		const struct lb_rule *rule = next(&l->addr, arg);
 
 		l->leaves = !rule;
 		/* A range may shrink. */
 		any_leaves |= l->leaves || lb_udp_range_at(u, &l->addr);
-		if (rule)
-			l->rule = rule;
-		else
+		if (!rule) {
 			listener_read_rest(l);
+			continue;
+		}
+		l->rule = rule;
+		lb_udp_turn_judge(l);
 	}
 	if (any_leaves && !u->paused)
-		listener_keep_flows(u, covers, arg);
-	for (struct lb_list *node = u->listeners.next; node != &u->listeners;) {
+		lb_udp_visit_by_age(u, listener_keep_flow, &(struct listener_cover){covers, arg});
+	for (struct lb_list *node = u->common->listeners.next; node != &u->common->listeners;) {
 		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
 
 		node = node->next;
@@ -367,13 +413,13 @@ void lb_udp_hand_listeners(struct lb_udp *u,
 void lb_udp_listeners_close(struct lb_udp *u)
 {
 	lb_udp_close_flow_sockets(u, 0);
-	lb_udp_io_flush(u->io);
+	lb_udp_settle(u);
 	lb_udp_close_stocks(u);
-	while (!lb_list_empty(&u->listeners)) {
+	while (!lb_list_empty(&u->common->listeners)) {
 		struct lb_udp_listener *l =
-			lb_container_of(u->listeners.next, struct lb_udp_listener, node);
+			lb_container_of(u->common->listeners.next, struct lb_udp_listener, node);
 
-		if (u->finish_ns && !listener_is_done(l)) {
+		if (u->common->finish_ns && !listener_is_done(l)) {
 			listener_refuse(l);
 			listener_read_rest(l);
 		}
@@ -383,15 +429,15 @@ void lb_udp_listeners_close(struct lb_udp *u)
 
 void lb_udp_listeners_fini(struct lb_udp *u)
 {
-	lb_loop_again_cancel(u->loop, &u->free_closed);
-	listener_free_closed(&u->free_closed);
+	lb_loop_again_cancel(u->loop, &u->common->free_closed);
+	listener_free_closed(&u->common->free_closed);
 }
 
 struct lb_udp_listener *lb_udp_listener_at(struct lb_udp *u, const struct lb_addr *own)
 {
 	struct lb_udp_listener *any = NULL;
 
-	for (struct lb_udp_listener *l = u->by_port[lb_addr_port(own)]; l; l = l->next) {
+	for (struct lb_udp_listener *l = u->common->by_port[lb_addr_port(own)]; l; l = l->next) {
 		if (lb_addr_equal(&l->addr, own))
 			return l;
 		if (l->addr.sa.sa_family == own->sa.sa_family && lb_addr_is_any(&l->addr))

@@ -41,7 +41,8 @@ void lb_udp_heard(struct lb_udp_entry *e)
 {
 	uint64_t ns = passive_last_ns(e, LB_LEG_BACKEND);
 
-	e->backend->answered_ns = MAX(e->backend->answered_ns, ns);
+	if (ns > lb_udp_answered_ns(e->backend))
+		__atomic_store_n(&e->backend->answered_ns, ns, __ATOMIC_RELAXED);
 	lb_udp_silence_answered(e, ns);
 	passive_served(e, ns);
 }
@@ -69,7 +70,7 @@ static enum lb_udp_blame passive_unanswered(const struct lb_udp_entry *e, uint64
 	enum lb_udp_blame blame;
 
 	if (!awaited || lb_udp_port_may_be_closed(e) ||
-	    MAX(e->backend->answered_ns, passive_last_ns(e, LB_LEG_BACKEND)) >= asked_ns)
+	    MAX(lb_udp_answered_ns(e->backend), passive_last_ns(e, LB_LEG_BACKEND)) >= asked_ns)
 		return LB_UDP_BLAME_UNKNOWN;
 	blame = lb_udp_silence_note(e);
 	lb_causes_flow_failed(e->backend, "questions get no answer");

@@ -50,15 +50,17 @@ struct ports_history {
 #define STAMP_TAKEN 1u
 #define STAMP_STEP  2u
 
-struct lb_udp_ports {
-	struct lb_udp_ports_opts opts;
+/* What all shards share. */
+struct ports_pool {
+	struct lb_udp_ports_opts opts; /* of the first shard */
+	pthread_mutex_t lock;
 	int family;   /* of the sockets: AF_INET6 serves both */
 	bool paused;  /* no socket is read */
 	bool held;    /* no socket is closed */
 	bool offered; /* see lb_udp_ports_offer() */
-	struct lb_timer trim;
 	uint64_t keep_until_ms;
-	uint32_t drawn; /* since <trim> last fired */
+	uint64_t counts_until_ms;
+	uint32_t drawn, trimmed; /* in the TRIM_MS that end then */
 	uint32_t randoms_left;
 	uint32_t randoms[256];
 	struct {
@@ -71,15 +73,23 @@ struct lb_udp_ports {
 	struct ports_history histories[HISTORIES];    /* only the pages that are used take memory */
 };
 
+struct lb_udp_ports {
+	struct ports_pool *pool;
+	struct lb_loop *loop;
+	void *arg;
+	struct lb_list sockets; /* struct lb_udp_port */
+	struct lb_timer trim;
+};
+
 static uint32_t ports_random_below(struct lb_udp_ports *p, uint32_t bound)
 {
-	if (!p->randoms_left) {
+	if (!p->pool->randoms_left) {
 		/* It fails only before the kernel has a seed, which the table has waited for. */
-		if (getrandom(p->randoms, sizeof(p->randoms), 0) < 0)
-			p->randoms[0]++;
-		p->randoms_left = LB_ARRAY_SIZE(p->randoms);
+		if (getrandom(p->pool->randoms, sizeof(p->pool->randoms), 0) < 0)
+			p->pool->randoms[0]++;
+		p->pool->randoms_left = LB_ARRAY_SIZE(p->pool->randoms);
 	}
-	return (uint32_t)((uint64_t)p->randoms[--p->randoms_left] * bound >> 32);
+	return (uint32_t)((uint64_t)p->pool->randoms[--p->pool->randoms_left] * bound >> 32);
 }
 
 /* --- sockets ---------------------------------------------------------------------------------- */
@@ -87,11 +97,12 @@ static uint32_t ports_random_below(struct lb_udp_ports *p, uint32_t bound)
 static void ports_on_event(struct lb_watch *w, uint32_t events)
 {
 	struct lb_udp_port *port = lb_container_of(w, struct lb_udp_port, watch);
+	const struct lb_udp_ports *p = port->ports;
 
-	if (port->ports->paused)
-		lb_udp_watch_pause(port->ports->opts.loop, w);
+	if (p->pool->paused)
+		lb_udp_watch_pause(p->loop, w);
 	else
-		port->ports->opts.ready(port->ports->opts.arg, port, events);
+		p->pool->opts.ready(p->arg, port, events);
 }
 
 static int ports_set(int fd, int level, int name, int value)
@@ -114,33 +125,41 @@ static int ports_bind(struct lb_udp_socket s, uint16_t number)
 	return 0;
 }
 
-int lb_udp_ports_add(struct lb_udp_ports *p, struct lb_udp_port_fd socket)
+static int ports_add(struct lb_udp_ports *p, struct lb_udp_port_fd socket)
 {
-	struct lb_udp_port *port = &p->by_number[socket.number];
-	int err = lb_watch_add(p->opts.loop, &port->watch, socket.fd, EPOLLIN, ports_on_event);
+	struct lb_udp_port *port = &p->pool->by_number[socket.number];
+	int err = lb_watch_add(p->loop, &port->watch, socket.fd, EPOLLIN, ports_on_event);
 
 	if (err) {
 		close(socket.fd);
 		return err;
 	}
-	port->ports = p;
+	lb_list_append(&p->sockets, &port->node);
 	port->transparent = port->binds_freely = false;
 	port->number = socket.number;
-	port->socket = (struct lb_udp_socket){socket.fd, p->family};
+	port->socket = (struct lb_udp_socket){socket.fd, p->pool->family};
 	lb_udp_socket_mark(port->socket);
-	port->open_at = (uint16_t)p->open_count;
-	p->open[p->open_count++] = socket.number;
-	__atomic_fetch_add(&p->opts.fds->ports, 1, __ATOMIC_RELAXED);
+	__atomic_store_n(&port->ports, p, __ATOMIC_RELEASE);
+	port->open_at = (uint16_t)p->pool->open_count;
+	p->pool->open[p->pool->open_count++] = socket.number;
+	__atomic_fetch_add(&p->pool->opts.fds->ports, 1, __ATOMIC_RELAXED);
 	if (!p->trim.armed)
-		lb_timer_start(p->opts.loop, &p->trim, TRIM_MS);
+		lb_timer_start(p->loop, &p->trim, TRIM_MS);
 	return 0;
+}
+
+int lb_udp_ports_add(struct lb_udp_ports *p, struct lb_udp_port_fd socket)
+{
+	LB_UDP_LOCKED(&p->pool->lock);
+
+	return ports_add(p, socket);
 }
 
 static bool ports_is_foreign(const struct lb_udp_ports *p, uint16_t number)
 {
-	uint64_t until_ms = p->by_number[number].foreign_until_ms;
+	uint64_t until_ms = p->pool->by_number[number].foreign_until_ms;
 
-	return (until_ms && lb_loop_now_ms(p->opts.loop) < until_ms) ||
+	return (until_ms && lb_loop_now_ms(p->loop) < until_ms) ||
 	       lb_server_port_is_local(number, true);
 }
 
@@ -153,64 +172,94 @@ static bool ports_is_wanted(const struct lb_udp_port *port)
 /* Opens the socket of a port that has none. Returns 0 or -errno. */
 static int ports_open(struct lb_udp_ports *p, uint16_t number)
 {
-	LB_AUTO_CLOSE int fd = socket(p->family, SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+	LB_AUTO_CLOSE int fd =
+		socket(p->pool->family, SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
 	struct lb_udp_port_fd made = {.number = number};
 	int err;
 
 	if (fd < 0)
 		return -errno;
-	err = ports_bind((struct lb_udp_socket){fd, p->family}, number);
+	err = ports_bind((struct lb_udp_socket){fd, p->pool->family}, number);
 	/* EACCES: the port is below net.ipv4.ip_unprivileged_port_start, or a policy forbids it. */
 	if (err == -EADDRINUSE || err == -EACCES)
-		p->by_number[number].foreign_until_ms = lb_loop_now_ms(p->opts.loop) + FOREIGN_MS;
+		p->pool->by_number[number].foreign_until_ms = lb_loop_now_ms(p->loop) + FOREIGN_MS;
 	if (err)
 		return err;
-	if (p->offered)
+	if (p->pool->offered)
 		lb_listening_offer(fd, true);
 	made.fd = LB_TAKE_FD(fd);
-	return lb_udp_ports_add(p, made);
+	return ports_add(p, made);
 }
 
-/* Closes the socket of the port p->open[at]. */
-static void ports_close(struct lb_udp_ports *p, uint32_t at)
+/* Closes the socket of <port>, which <p> reads. */
+static void ports_close(struct lb_udp_ports *p, struct lb_udp_port *port)
 {
-	struct lb_udp_port *port = &p->by_number[p->open[at]];
+	struct ports_pool *pool = p->pool;
+	uint16_t last = pool->open[--pool->open_count];
 
-	lb_watch_remove(p->opts.loop, &port->watch);
+	lb_watch_remove(p->loop, &port->watch);
 	close(port->socket.fd);
-	port->ports = NULL;
+	lb_list_remove(&port->node);
+	__atomic_store_n(&port->ports, NULL, __ATOMIC_RELAXED);
 	port->yielded = false;
-	p->open[at] = p->open[--p->open_count];
-	p->by_number[p->open[at]].open_at = (uint16_t)at;
-	__atomic_fetch_sub(&p->opts.fds->ports, 1, __ATOMIC_RELAXED);
+	pool->open[port->open_at] = last;
+	pool->by_number[last].open_at = port->open_at;
+	__atomic_fetch_sub(&pool->opts.fds->ports, 1, __ATOMIC_RELAXED);
 }
 
-bool lb_udp_ports_may_close(const struct lb_udp_ports *p)
+bool lb_udp_ports_may_close(struct lb_udp_ports *p)
 {
-	return !p->held;
+	LB_UDP_LOCKED(&p->pool->lock);
+
+	return !p->pool->held;
 }
 
-void lb_udp_port_close_unused(struct lb_udp_port *port)
+static bool ports_is_unused(const struct lb_udp_ports *p, const struct lb_udp_port *port)
 {
-	if (!port->flows)
-		ports_close(port->ports, port->open_at);
+	return !p->pool->held && !port->flows && !__atomic_load_n(&port->parcels, __ATOMIC_ACQUIRE);
+}
+
+void *lb_udp_ports_close_unused(struct lb_udp_ports *p, uint16_t number)
+{
+	LB_UDP_LOCKED(&p->pool->lock);
+	struct lb_udp_port *port = &p->pool->by_number[number];
+
+	if (!port->ports || !ports_is_unused(p, port))
+		return NULL;
+	if (port->ports != p)
+		return port->ports->arg;
+	ports_close(p, port);
+	return NULL;
+}
+
+void lb_udp_ports_trim_soon(struct lb_udp_ports *p)
+{
+	lb_timer_start(p->loop, &p->trim, 0);
 }
 
 static bool ports_may_trim(const struct lb_udp_ports *p, const struct lb_udp_port *port)
 {
-	if (lb_loop_now_ms(p->opts.loop) < port->range_until_ms && !ports_is_wanted(port))
+	if (lb_loop_now_ms(p->loop) < port->range_until_ms && !ports_is_wanted(port))
 		return false;
-	return !port->flows &&
-	       (lb_loop_now_ms(p->opts.loop) >= p->keep_until_ms ||
-		!lb_fd_budget_allows_port(p->opts.fds, false) || ports_is_wanted(port));
+	return ports_is_unused(p, port) &&
+	       (lb_loop_now_ms(p->loop) >= p->pool->keep_until_ms ||
+		!lb_fd_budget_allows_port(p->pool->opts.fds, false) || ports_is_wanted(port));
 }
 
-static bool ports_have_any_to_trim(const struct lb_udp_ports *p)
+static void ports_follow_time(struct ports_pool *pool, uint64_t now_ms)
 {
-	for (uint32_t at = 0; at < p->open_count; at++)
-		if (ports_may_trim(p, &p->by_number[p->open[at]]))
-			return true;
-	return false;
+	if (now_ms < pool->counts_until_ms)
+		return;
+	pool->counts_until_ms = now_ms + TRIM_MS;
+	pool->drawn = pool->trimmed = 0;
+}
+
+/* All shards together close TRIM_MAX sockets that nobody needs, because the load may return. */
+static bool ports_is_due(const struct lb_udp_ports *p, const struct lb_udp_port *port)
+{
+	ports_follow_time(p->pool, lb_loop_now_ms(p->loop));
+	return p->pool->trimmed++ < TRIM_MAX || ports_is_wanted(port) ||
+	       lb_fd_budget_wants_ports(p->pool->opts.fds);
 }
 
 static void ports_on_trim(struct lb_timer *t)
@@ -218,20 +267,18 @@ static void ports_on_trim(struct lb_timer *t)
 	struct lb_udp_ports *p = lb_container_of(t, struct lb_udp_ports, trim);
 	uint32_t closed = 0;
 
-	/* A flush may have to wait for other workers. */
-	if (p->opts.flush && ports_have_any_to_trim(p))
-		p->opts.flush(p->opts.arg);
-	p->drawn = 0;
-	for (uint32_t at = 0; at < p->open_count && closed < TRIM_MAX && !p->held;) {
-		if (!ports_may_trim(p, &p->by_number[p->open[at]])) {
-			at++;
+	for (struct lb_list *node = p->sockets.next; node != &p->sockets && closed < TRIM_MAX;) {
+		struct lb_udp_port *port = lb_container_of(node, struct lb_udp_port, node);
+		LB_UDP_LOCKED(&p->pool->lock);
+
+		node = node->next;
+		if (!ports_may_trim(p, port) || !ports_is_due(p, port))
 			continue;
-		}
-		ports_close(p, at);
+		ports_close(p, port);
 		closed++;
 	}
-	if (p->open_count)
-		lb_timer_start(p->opts.loop, t, TRIM_MS);
+	if (!lb_list_empty(&p->sockets))
+		lb_timer_start(p->loop, t, TRIM_MS);
 }
 
 /*
@@ -241,65 +288,112 @@ static void ports_on_trim(struct lb_timer *t)
 static void ports_grow_descriptors(const struct lb_udp_ports *p)
 {
 	LB_AUTO_CLOSE int any = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
-	uint64_t budget = 2 * __atomic_load_n(&p->opts.fds->max, __ATOMIC_RELAXED);
-	int last = fcntl(any, F_DUPFD_CLOEXEC, (int)MIN(budget, p->opts.max - p->opts.min + 1u));
+	uint64_t budget = 2 * __atomic_load_n(&p->pool->opts.fds->max, __ATOMIC_RELAXED);
+	int last = fcntl(any, F_DUPFD_CLOEXEC,
+			 (int)MIN(budget, p->pool->opts.max - p->pool->opts.min + 1u));
 
 	lb_cleanup_close(&last);
+}
+
+static int ports_join(struct lb_udp_ports **ret, struct ports_pool *pool, struct lb_loop *loop,
+		      void *arg)
+{
+	struct lb_udp_ports *p = calloc(1, sizeof(*p));
+
+	if (!p)
+		return -ENOMEM;
+	p->pool = pool;
+	p->loop = loop;
+	p->arg = arg;
+	lb_list_init(&p->sockets);
+	lb_timer_init(&p->trim, ports_on_trim);
+	*ret = p;
+	return 0;
 }
 
 int lb_udp_ports_new(struct lb_udp_ports **ret, const struct lb_udp_ports_opts *opts)
 {
 	LB_AUTO_CLOSE int probe = socket(AF_INET6, SOCK_DGRAM | SOCK_CLOEXEC, 0);
 	int family = probe < 0 && errno == EAFNOSUPPORT ? AF_INET : AF_INET6;
-	struct lb_udp_ports *p = calloc(1, sizeof(*p));
+	struct ports_pool *pool = calloc(1, sizeof(*pool));
 
-	if (!p)
+	if (!pool || ports_join(ret, pool, opts->loop, opts->arg)) {
+		free(pool);
 		return -ENOMEM;
-	p->opts = *opts;
-	p->family = family;
-	lb_timer_init(&p->trim, ports_on_trim);
-	ports_grow_descriptors(p);
-	*ret = p;
+	}
+	pool->opts = *opts;
+	pool->lock = LB_UDP_LOCK_INIT;
+	pool->family = family;
+	ports_grow_descriptors(*ret);
 	return 0;
+}
+
+int lb_udp_ports_share(struct lb_udp_ports **ret, struct lb_udp_ports *first, struct lb_loop *loop,
+		       void *arg)
+{
+	return ports_join(ret, first->pool, loop, arg);
 }
 
 void lb_udp_ports_close_all(struct lb_udp_ports *p)
 {
-	while (p->open_count)
-		ports_close(p, 0);
-	lb_timer_stop(p->opts.loop, &p->trim);
+	LB_UDP_LOCKED(&p->pool->lock);
+
+	while (!lb_list_empty(&p->sockets))
+		ports_close(p, lb_container_of(p->sockets.next, struct lb_udp_port, node));
+	lb_timer_stop(p->loop, &p->trim);
 }
 
-void lb_udp_ports_free(struct lb_udp_ports **p)
+void lb_udp_ports_free(struct lb_udp_ports **pp)
 {
-	if (*p)
-		lb_udp_ports_close_all(*p);
-	free(LB_TAKE_PTR(*p));
+	struct lb_udp_ports *p = LB_TAKE_PTR(*pp);
+
+	if (!p)
+		return;
+	lb_udp_ports_close_all(p);
+	if (p->arg == p->pool->opts.arg)
+		free(p->pool);
+	free(p);
+}
+
+pthread_mutex_t *lb_udp_ports_lock(struct lb_udp_ports *p)
+{
+	return &p->pool->lock;
+}
+
+void *lb_udp_port_reader(const struct lb_udp_port *port)
+{
+	return port->ports->arg;
 }
 
 /* --- from one daemon to the next -------------------------------------------------------------- */
 
 void lb_udp_ports_offer(struct lb_udp_ports *p, bool on)
 {
-	p->offered = on;
-	for (uint32_t at = 0; at < p->open_count; at++)
-		lb_listening_offer(p->by_number[p->open[at]].socket.fd, on);
+	LB_UDP_LOCKED(&p->pool->lock);
+
+	p->pool->offered = on;
+	for (uint32_t at = 0; at < p->pool->open_count; at++)
+		lb_listening_offer(p->pool->by_number[p->pool->open[at]].socket.fd, on);
 }
 
 void lb_udp_ports_pause(struct lb_udp_ports *p, bool on)
 {
-	p->paused = p->held = on;
-	for (uint32_t at = 0; !on && at < p->open_count; at++)
-		lb_udp_watch_resume(p->opts.loop, &p->by_number[p->open[at]].watch);
+	p->pool->paused = p->pool->held = on;
+	for (uint32_t at = 0; !on && at < p->pool->open_count; at++) {
+		struct lb_udp_port *port = &p->pool->by_number[p->pool->open[at]];
+
+		lb_udp_watch_resume(port->ports->loop, &port->watch);
+	}
 }
 
 uint32_t lb_udp_ports_list(struct lb_udp_ports *p, uint32_t skip, struct lb_udp_port_fd *ret)
 {
+	LB_UDP_LOCKED(&p->pool->lock);
 	uint32_t count = 0;
 
-	p->held = true;
-	for (uint32_t at = skip; at < p->open_count; at++) {
-		const struct lb_udp_port *port = &p->by_number[p->open[at]];
+	p->pool->held = true;
+	for (uint32_t at = skip; at < p->pool->open_count; at++) {
+		const struct lb_udp_port *port = &p->pool->by_number[p->pool->open[at]];
 
 		ret[count++] = (struct lb_udp_port_fd){port->socket.fd, port->number};
 	}
@@ -308,10 +402,12 @@ uint32_t lb_udp_ports_list(struct lb_udp_ports *p, uint32_t skip, struct lb_udp_
 
 struct lb_udp_port *lb_udp_ports_adopt(struct lb_udp_ports *p, uint16_t number)
 {
-	struct lb_udp_port *port = &p->by_number[number];
+	LB_UDP_LOCKED(&p->pool->lock);
+	struct lb_udp_port *port = &p->pool->by_number[number];
 
-	if (!port->ports && (ports_is_foreign(p, number) ||
-			     !lb_fd_budget_allows_port(p->opts.fds, true) || ports_open(p, number)))
+	if (!port->ports &&
+	    (ports_is_foreign(p, number) || !lb_fd_budget_allows_port(p->pool->opts.fds, true) ||
+	     ports_open(p, number)))
 		return NULL;
 	port->flows++;
 	return port;
@@ -323,13 +419,13 @@ struct lb_udp_port *lb_udp_ports_adopt(struct lb_udp_ports *p, uint16_t number)
 static bool ports_try(struct lb_udp_ports *p, struct lb_udp_key *key, uint16_t number,
 		      uint32_t *binds)
 {
-	bool is_open = p->by_number[number].ports;
+	bool is_open = p->pool->by_number[number].ports;
 
 	key->own_port = htons(number);
 	if ((!is_open && (!*binds || ports_is_foreign(p, number))) ||
-	    (is_open && ports_is_wanted(&p->by_number[number])) ||
-	    lb_udp_table_has_port(&p->opts.table, key) ||
-	    (p->opts.is_hidden && p->opts.is_hidden(p->opts.arg, key)))
+	    (is_open && ports_is_wanted(&p->pool->by_number[number])) ||
+	    lb_udp_table_has_port(&p->pool->opts.table, key) ||
+	    (p->pool->opts.is_hidden && p->pool->opts.is_hidden(p->arg, key)))
 		return false;
 	if (is_open || !ports_open(p, number))
 		return true;
@@ -342,7 +438,7 @@ static bool ports_try(struct lb_udp_ports *p, struct lb_udp_key *key, uint16_t n
 static uint64_t ports_hash_addresses(const struct lb_udp_ports *p, struct lb_udp_key key)
 {
 	key.own_port = 0;
-	return lb_udp_hash(&key, p->opts.table.meta->secret);
+	return lb_udp_hash(&key, p->pool->opts.table.meta->secret);
 }
 
 /* Visits each number below <count> once: from a random one on, in steps of a random length. */
@@ -378,14 +474,15 @@ static uint16_t ports_next(const struct lb_udp_ports *p, struct ports_walk *w, b
 {
 	uint32_t at = ports_walk_next(w);
 
-	return among_open ? p->open[at] : (uint16_t)(p->opts.min + at);
+	return among_open ? p->pool->open[at] : (uint16_t)(p->pool->opts.min + at);
 }
 
 /* Returns the port that was left first among some free ones, which it picks at random; 0: none. */
 static uint16_t ports_pick_oldest(struct lb_udp_ports *p, const struct ports_history *h,
 				  bool among_open, uint32_t looks)
 {
-	uint32_t count = among_open ? p->open_count : p->opts.max - p->opts.min + 1u;
+	uint32_t count =
+		among_open ? p->pool->open_count : p->pool->opts.max - p->pool->opts.min + 1u;
 	struct ports_walk walk = ports_walk_begin(p, count), ahead = walk;
 	uint32_t found = 0;
 	uint16_t oldest = 0;
@@ -397,7 +494,8 @@ static uint16_t ports_pick_oldest(struct lb_udp_ports *p, const struct ports_his
 		uint16_t number = ports_next(p, &walk, among_open);
 
 		/* An adopted flow may have a port of an earlier range. */
-		if (number < p->opts.min || number > p->opts.max || h->stamps[number] & STAMP_TAKEN)
+		if (number < p->pool->opts.min || number > p->pool->opts.max ||
+		    h->stamps[number] & STAMP_TAKEN)
 			continue;
 		if (!found++ || h->now - h->stamps[number] > h->now - h->stamps[oldest])
 			oldest = number;
@@ -435,88 +533,116 @@ static bool ports_find_old(struct lb_udp_ports *p, struct lb_udp_key *key, struc
 /* Tries each port of the range once. */
 static bool ports_find_any(struct lb_udp_ports *p, struct lb_udp_key *key)
 {
-	struct ports_walk walk = ports_walk_begin(p, p->opts.max - p->opts.min + 1u);
-	uint32_t binds = lb_fd_budget_allows_port(p->opts.fds, true) ? FOREIGN_MAX : 0;
+	struct ports_walk walk = ports_walk_begin(p, p->pool->opts.max - p->pool->opts.min + 1u);
+	uint32_t binds = lb_fd_budget_allows_port(p->pool->opts.fds, true) ? FOREIGN_MAX : 0;
 
 	for (uint32_t i = 0; i < walk.count; i++)
-		if (ports_try(p, key, (uint16_t)(p->opts.min + ports_walk_next(&walk)), &binds))
+		if (ports_try(p, key, (uint16_t)(p->pool->opts.min + ports_walk_next(&walk)),
+			      &binds))
 			return true;
 	return false;
 }
 
+static uint32_t ports_count_draw(struct ports_pool *pool, uint64_t now_ms)
+{
+	ports_follow_time(pool, now_ms);
+	return ++pool->drawn;
+}
+
 static bool ports_find(struct lb_udp_ports *p, struct lb_udp_key *key, uint64_t addresses)
 {
-	struct ports_history *h = &p->histories[addresses % HISTORIES];
-	uint64_t now_ms = lb_loop_now_ms(p->opts.loop);
+	struct ports_history *h = &p->pool->histories[addresses % HISTORIES];
+	uint64_t now_ms = lb_loop_now_ms(p->loop);
 	uint32_t slot = addresses % EXHAUSTED_SLOTS;
-	bool is_brisk = ++p->drawn > TRIM_MAX;
+	bool is_brisk = ports_count_draw(p->pool, now_ms) > TRIM_MAX;
 	/* Beyond UDP's own share of descriptors, sockets open only as fast as idle ones close. */
-	bool may_open = lb_fd_budget_allows_port(p->opts.fds, !is_brisk);
-	bool has_enough =
-		p->open_count >= OPEN_ENOUGH || !lb_fd_budget_allows_port(p->opts.fds, false);
+	bool may_open = lb_fd_budget_allows_port(p->pool->opts.fds, !is_brisk);
+	bool has_enough = p->pool->open_count >= OPEN_ENOUGH ||
+			  !lb_fd_budget_allows_port(p->pool->opts.fds, false);
 
-	if (is_brisk && p->open_count >= OPEN_ENOUGH)
-		p->keep_until_ms = now_ms + KEEP_MS;
-	if (p->exhausted[slot].addresses == addresses && now_ms < p->exhausted[slot].until_ms)
+	if (is_brisk && p->pool->open_count >= OPEN_ENOUGH)
+		p->pool->keep_until_ms = now_ms + KEEP_MS;
+	if (p->pool->exhausted[slot].addresses == addresses &&
+	    now_ms < p->pool->exhausted[slot].until_ms)
 		return false;
 	if ((may_open && has_enough && ports_find_shared(p, key, h)) ||
 	    ports_find_old(p, key, h, !may_open) || ports_find_any(p, key))
 		return true;
-	p->exhausted[slot].addresses = addresses;
-	p->exhausted[slot].until_ms = now_ms + EXHAUSTED_MS;
+	p->pool->exhausted[slot].addresses = addresses;
+	p->pool->exhausted[slot].until_ms = now_ms + EXHAUSTED_MS;
 	return false;
 }
 
-static struct lb_udp_port *ports_count_flow(struct lb_udp_port *port, uint64_t addresses)
+static struct lb_udp_port *ports_count_flow(struct ports_pool *pool, const struct lb_udp_key *key,
+					    uint64_t addresses, uint32_t entry)
 {
-	port->ports->histories[addresses % HISTORIES].stamps[port->number] |= STAMP_TAKEN;
+	struct lb_udp_port *port = &pool->by_number[ntohs(key->own_port)];
+
+	if (entry != LB_UDP_NO_ENTRY && !lb_udp_table_link(&pool->opts.table, 1, entry))
+		return NULL;
+	pool->histories[addresses % HISTORIES].stamps[port->number] |= STAMP_TAKEN;
 	port->flows++;
 	return port;
 }
 
-struct lb_udp_port *lb_udp_ports_draw(struct lb_udp_ports *p, struct lb_udp_key *key)
+struct lb_udp_port *lb_udp_ports_draw(struct lb_udp_ports *p, struct lb_udp_key *key,
+				      uint32_t entry)
 {
 	uint64_t addresses = ports_hash_addresses(p, *key);
+	LB_UDP_LOCKED(&p->pool->lock);
 
-	if (!ports_find(p, key, addresses))
-		return NULL;
-	return ports_count_flow(&p->by_number[ntohs(key->own_port)], addresses);
+	return ports_find(p, key, addresses) ? ports_count_flow(p->pool, key, addresses, entry)
+					     : NULL;
 }
 
 bool lb_udp_port_may_be_drawn(const struct lb_udp_port *port)
 {
-	return port->number >= port->ports->opts.min && port->number <= port->ports->opts.max &&
-	       !ports_is_wanted(port);
+	const struct lb_udp_ports_opts *opts = &port->ports->pool->opts;
+
+	return port->number >= opts->min && port->number <= opts->max && !ports_is_wanted(port);
 }
 
-struct lb_udp_port *lb_udp_port_draw_again(struct lb_udp_port *port, struct lb_udp_key *key)
+struct lb_udp_port *lb_udp_ports_draw_again(struct lb_udp_ports *p, uint16_t number,
+					    struct lb_udp_key *key, uint32_t entry)
 {
-	if (!ports_try(port->ports, key, port->number, &(uint32_t){0}))
+	LB_UDP_LOCKED(&p->pool->lock);
+
+	/* Another shard may just have closed its socket. */
+	if (!ports_try(p, key, number, &(uint32_t){1}))
 		return NULL;
-	return ports_count_flow(port, ports_hash_addresses(port->ports, *key));
+	return ports_count_flow(p->pool, key, ports_hash_addresses(p, *key), entry);
 }
 
 struct lb_udp_port *lb_udp_ports_find(struct lb_udp_ports *p, uint16_t number)
 {
-	return p->by_number[number].ports ? &p->by_number[number] : NULL;
+	struct lb_udp_port *port = &p->pool->by_number[number];
+
+	return __atomic_load_n(&port->ports, __ATOMIC_ACQUIRE) ? port : NULL;
 }
 
 void lb_udp_ports_look_again(struct lb_udp_ports *p)
 {
-	memset(p->exhausted, 0, sizeof(p->exhausted));
+	LB_UDP_LOCKED(&p->pool->lock);
+
+	memset(p->pool->exhausted, 0, sizeof(p->pool->exhausted));
 }
 
-void lb_udp_ports_leave(struct lb_udp_port **pp, const struct lb_udp_key *key, bool was_used)
+static void ports_leave(struct lb_udp_port *port, const struct lb_udp_key *key, bool was_used)
 {
-	struct lb_udp_port *port = LB_TAKE_PTR(*pp);
-	struct ports_history *h;
+	struct ports_pool *pool = port->ports->pool;
+	struct ports_history *h =
+		&pool->histories[ports_hash_addresses(port->ports, *key) % HISTORIES];
+	LB_UDP_LOCKED(&pool->lock);
 
-	if (!port)
-		return;
 	port->flows--;
-	h = &port->ports->histories[ports_hash_addresses(port->ports, *key) % HISTORIES];
 	if (was_used)
 		ports_stamp(h, port->number);
 	else
 		h->stamps[port->number] &= ~STAMP_TAKEN;
+}
+
+void lb_udp_ports_leave(struct lb_udp_port **pp, const struct lb_udp_key *key, bool was_used)
+{
+	if (*pp)
+		ports_leave(LB_TAKE_PTR(*pp), key, was_used);
 }

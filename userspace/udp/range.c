@@ -10,6 +10,7 @@
 #include "base/cleanup.h"
 #include "config/listen.h"
 #include "host/listening.h"
+#include "udp/shard.h"
 
 /* Most outlets. The host has 28,232 ephemeral ports by default, and keeps most of them. */
 #define OUTLETS_MAX 8192u
@@ -42,9 +43,9 @@ struct lb_udp_ranges {
 	bool offered;           /* see lb_udp_range_offer_outlets() */
 	struct lb_list outlets; /* the one that was used last comes last */
 	struct lb_timer trim;
-	struct range_outlet *by_port[UINT16_MAX + 1];
+	struct range_outlet *by_port[UINT16_MAX + 1]; /* it changes under the lock of the ports */
 	struct range_ended {
-		uint32_t tag, until_s;
+		uint32_t tag, until_s; /* atomic */
 	} ended[ENDED_SLOTS];
 };
 
@@ -52,21 +53,27 @@ struct lb_udp_ranges {
 
 void lb_udp_ranges_follow(struct lb_udp *u)
 {
-	struct lb_udp_ranges *r = u->ranges;
+	struct lb_udp_ranges *r = u->common->ranges;
 
 	r->count = 0;
-	lb_list_for_each (node, &u->listeners) {
+	lb_list_for_each (node, &u->common->listeners) {
 		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
 		const struct lb_listen_config *ports = lb_config_wide_at(l->rule->config, &l->addr);
 
 		if (ports && r->count < LB_RANGES_MAX)
 			r->all[r->count++] = (struct range){l, *ports};
 	}
+	for (uint32_t i = 0; r->count && !u->paused && i < u->opts.table.meta->used; i++) {
+		const struct lb_udp *keeper = lb_udp_keeper(u, i);
+
+		if (keeper && keeper != u && lb_udp_is_in_range(&u->entries[i]))
+			lb_udp_move_home(&u->entries[i]);
+	}
 }
 
 void lb_udp_range_forget(const struct lb_udp_listener *l)
 {
-	struct lb_udp_ranges *r = l->udp->ranges;
+	struct lb_udp_ranges *r = l->reader->common->ranges;
 
 	for (uint32_t i = 0; i < r->count; i++)
 		if (r->all[i].listener == l)
@@ -77,7 +84,8 @@ struct lb_udp_listener *lb_udp_range_at(const struct lb_udp *u, const struct lb_
 {
 	struct lb_udp_listener *found = NULL;
 
-	for (const struct range *r = u->ranges->all; r < u->ranges->all + u->ranges->count; r++)
+	for (const struct range *r = u->common->ranges->all;
+	     r < u->common->ranges->all + u->common->ranges->count; r++)
 		if (lb_config_listen_has(&r->ports, own) &&
 		    (!found || !lb_addr_is_any(&r->ports.addr)))
 			found = r->listener;
@@ -88,7 +96,7 @@ bool lb_udp_is_in_range(const struct lb_udp_entry *e)
 {
 	struct lb_addr own;
 
-	if (!e->udp->ranges->count)
+	if (!e->udp->common->ranges->count)
 		return false;
 	own = lb_udp_own_of(lb_udp_flow_of(e));
 	return lb_udp_is_by_range(lb_udp_listener_at(e->udp, &own), &own);
@@ -110,13 +118,19 @@ static struct range_outlet *range_oldest(const struct lb_udp_ranges *r)
 	return lb_container_of(r->outlets.next, struct range_outlet, node);
 }
 
-static void range_close(struct lb_udp_ranges *r, struct range_outlet *o)
+static void range_unlink(struct lb_udp_ranges *r, const struct range_outlet *o)
 {
+	LB_UDP_LOCKED(lb_udp_ports_lock(r->udp->ports));
 	struct range_outlet **link = &r->by_port[lb_addr_port(&o->addr)];
 
 	while (*link != o)
 		link = &(*link)->next;
 	*link = o->next;
+}
+
+static void range_close(struct lb_udp_ranges *r, struct range_outlet *o)
+{
+	range_unlink(r, o);
 	lb_list_remove(&o->node);
 	r->outlets_count--;
 	__atomic_fetch_sub(&r->udp->opts.fds->ports, 1, __ATOMIC_RELAXED);
@@ -184,25 +198,37 @@ static struct range_outlet *range_open(struct lb_udp_ranges *r, const struct lb_
 	return *first = o;
 }
 
-const struct lb_udp_socket *lb_udp_range_socket(struct lb_udp *u, const struct lb_addr *own)
+/* Returns the outlet at <own>. NULL: there is none, or <p> has got the socket of a local port. */
+static struct range_outlet *range_take(struct lb_udp *u, const struct lb_addr *own,
+				       struct lb_udp_parcel *p)
 {
+	LB_UDP_LOCKED(lb_udp_ports_lock(u->ports));
 	struct lb_udp_port *port = lb_udp_ports_find(u->ports, lb_addr_port(own));
-	struct lb_udp_ranges *r = u->ranges;
-	struct range_outlet *o = range_find(r, own);
 
-	if (port) {
-		/* Without it, IPv6 sends from no address of a local prefix, as for listeners. */
-		if (own->sa.sa_family == AF_INET6 && !port->binds_freely)
-			port->binds_freely = !setsockopt(port->socket.fd, SOL_IP, IP_FREEBIND,
-							 &(int){1}, sizeof(int));
-		port->range_until_ms = lb_loop_now_ms(u->loop) + OUTLET_IDLE_MS;
-		return &port->socket;
-	}
-	if (!o && !range_has_room(r))
+	if (!port)
+		return range_find(u->common->ranges, own) ?: range_open(u->common->ranges, own);
+	/* Without it, IPv6 sends from no address of a local prefix, as for listeners. */
+	if (own->sa.sa_family == AF_INET6 && !port->binds_freely)
+		port->binds_freely =
+			!setsockopt(port->socket.fd, SOL_IP, IP_FREEBIND, &(int){1}, sizeof(int));
+	port->range_until_ms = lb_loop_now_ms(u->loop) + OUTLET_IDLE_MS;
+	p->socket = port->socket;
+	p->parcels = &port->parcels;
+	__atomic_fetch_add(p->parcels, 1, __ATOMIC_RELAXED);
+	return NULL;
+}
+
+bool lb_udp_range_socket(struct lb_udp *u, const struct lb_addr *own, struct lb_udp_parcel *p)
+{
+	struct lb_udp_ranges *r = u->common->ranges;
+	struct range_outlet *o;
+
+	if (!lb_udp_ports_find(u->ports, lb_addr_port(own)) && !range_find(r, own) &&
+	    !range_has_room(r))
 		range_close(r, range_oldest(r));
-	o = o ?: range_open(r, own);
+	o = range_take(u, own, p);
 	if (!o)
-		return NULL;
+		return p->parcels;
 	lb_list_remove(&o->node);
 	if (lb_server_port_is_local(lb_addr_port(own), true)) {
 		/* A backend has this port at another address. It may bind all when it starts. */
@@ -213,11 +239,13 @@ const struct lb_udp_socket *lb_udp_range_socket(struct lb_udp *u, const struct l
 		o->used_ms = lb_loop_now_ms(u->loop);
 		lb_list_append(&r->outlets, &o->node);
 	}
-	return &o->socket;
+	p->socket = o->socket;
+	return true;
 }
 
 void lb_udp_range_keep(const struct lb_udp_entry *e)
 {
+	struct lb_udp_parcel p = {0};
 	struct lb_addr own;
 
 	if (!lb_udp_flow_of(e)->first_ns || e->socket || !lb_udp_is_in_range(e))
@@ -225,33 +253,37 @@ void lb_udp_range_keep(const struct lb_udp_entry *e)
 	own = lb_udp_own_of(lb_udp_flow_of(e));
 	if (lb_server_port_is_local(lb_addr_port(&own), true))
 		return;
-	if (range_has_room(e->udp->ranges) || range_find(e->udp->ranges, &own))
-		(void)lb_udp_range_socket(e->udp, &own);
+	if (range_has_room(e->udp->common->ranges) || range_find(e->udp->common->ranges, &own))
+		(void)lb_udp_range_socket(e->udp, &own, &p);
+	if (p.parcels)
+		__atomic_fetch_sub(p.parcels, 1, __ATOMIC_RELEASE);
 }
 
 void lb_udp_range_yield(struct lb_udp *u, uint16_t port)
 {
-	while (u->ranges->by_port[port])
-		range_close(u->ranges, u->ranges->by_port[port]);
+	while (u->common->ranges->by_port[port])
+		range_close(u->common->ranges, u->common->ranges->by_port[port]);
 }
 
 void lb_udp_range_close_outlets(struct lb_udp *u)
 {
-	while (u->ranges->outlets_count)
-		range_close(u->ranges, range_oldest(u->ranges));
-	lb_timer_stop(u->loop, &u->ranges->trim);
+	while (u->common->ranges->outlets_count)
+		range_close(u->common->ranges, range_oldest(u->common->ranges));
+	lb_timer_stop(u->loop, &u->common->ranges->trim);
 }
 
 void lb_udp_range_offer_outlets(struct lb_udp *u, bool on)
 {
-	u->ranges->offered = on;
-	lb_list_for_each (node, &u->ranges->outlets)
-		range_offer(u->ranges, lb_container_of(node, struct range_outlet, node));
+	u->common->ranges->offered = on;
+	lb_list_for_each (node, &u->common->ranges->outlets)
+		range_offer(u->common->ranges, lb_container_of(node, struct range_outlet, node));
 }
 
 bool lb_udp_range_has_outlet(const struct lb_udp *u, const struct lb_addr *own)
 {
-	return range_find(u->ranges, own);
+	LB_UDP_LOCKED(lb_udp_ports_lock(u->ports));
+
+	return range_find(u->common->ranges, own);
 }
 
 /* --- late answers ----------------------------------------------------------------------------- */
@@ -264,17 +296,23 @@ static struct range_ended *range_ended_of(struct lb_udp *u, const struct lb_udp_
 
 	fresh->tag = (uint32_t)(hash >> 32);
 	fresh->until_s = (uint32_t)(lb_loop_now_ms(u->loop) / 1000) + ENDED_S;
-	return &u->ranges->ended[hash % ENDED_SLOTS];
+	return &u->common->ranges->ended[hash % ENDED_SLOTS];
+}
+
+static void range_remember(struct range_ended *slot, struct range_ended fresh)
+{
+	__atomic_store_n(&slot->tag, fresh.tag, __ATOMIC_RELAXED);
+	__atomic_store_n(&slot->until_s, fresh.until_s, __ATOMIC_RELAXED);
 }
 
 void lb_udp_range_note_end(struct lb_udp *u, const struct lb_udp_key *key)
 {
 	struct range_ended fresh, *slot;
 
-	if (!u->ranges->count)
+	if (!u->common->ranges->count)
 		return;
 	slot = range_ended_of(u, key, &fresh);
-	*slot = fresh;
+	range_remember(slot, fresh);
 }
 
 bool lb_udp_range_is_late(struct lb_udp *u, const struct lb_udp_key *key)
@@ -284,9 +322,10 @@ bool lb_udp_range_is_late(struct lb_udp *u, const struct lb_udp_key *key)
 
 	if (lb_server_port_is_listed(&peer, true))
 		return true;
-	if (slot->tag != fresh.tag || slot->until_s + ENDED_S < fresh.until_s)
+	if (__atomic_load_n(&slot->tag, __ATOMIC_RELAXED) != fresh.tag ||
+	    __atomic_load_n(&slot->until_s, __ATOMIC_RELAXED) + ENDED_S < fresh.until_s)
 		return false;
-	*slot = fresh;
+	range_remember(slot, fresh);
 	return true;
 }
 
@@ -295,19 +334,19 @@ bool lb_udp_range_is_late(struct lb_udp *u, const struct lb_udp_key *key)
 int lb_udp_ranges_new(struct lb_udp *u)
 {
 	/* Only the pages that are used take memory. */
-	u->ranges = calloc(1, sizeof(*u->ranges));
-	if (!u->ranges)
+	u->common->ranges = calloc(1, sizeof(*u->common->ranges));
+	if (!u->common->ranges)
 		return -ENOMEM;
-	u->ranges->udp = u;
-	lb_list_init(&u->ranges->outlets);
-	lb_timer_init(&u->ranges->trim, range_on_trim);
+	u->common->ranges->udp = u;
+	lb_list_init(&u->common->ranges->outlets);
+	lb_timer_init(&u->common->ranges->trim, range_on_trim);
 	return 0;
 }
 
 void lb_udp_ranges_free(struct lb_udp *u)
 {
-	if (!u->ranges)
+	if (!u->common->ranges)
 		return;
 	lb_udp_range_close_outlets(u);
-	free(LB_TAKE_PTR(u->ranges));
+	free(LB_TAKE_PTR(u->common->ranges));
 }

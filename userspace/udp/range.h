@@ -16,7 +16,7 @@
 /* Returns 0 or -ENOMEM. */
 int lb_udp_ranges_new(struct lb_udp *u);
 void lb_udp_ranges_free(struct lb_udp *u);
-/* Lists the ranges again, after listeners or their rules have changed. */
+/* Lists the ranges again, after listeners or their rules have changed. In a halt. */
 void lb_udp_ranges_follow(struct lb_udp *u);
 /* Takes the range of <l>, if it has one, off that list. */
 void lb_udp_range_forget(const struct lb_udp_listener *l);
@@ -31,8 +31,11 @@ static inline bool lb_udp_is_by_range(const struct lb_udp_listener *l, const str
 
 /* Whether the client of <e> sends to a port that has no listener of its own. */
 bool lb_udp_is_in_range(const struct lb_udp_entry *e);
-/* Returns a socket that sends from <own>. NULL: another program has the port. */
-const struct lb_udp_socket *lb_udp_range_socket(struct lb_udp *u, const struct lb_addr *own);
+/*
+ * Gives <p> a socket that sends from <own>. If it sets p->parcels, it has added one to that count,
+ * which the caller must take away. False: another program has the port. The home only.
+ */
+bool lb_udp_range_socket(struct lb_udp *u, const struct lb_addr *own, struct lb_udp_parcel *p);
 /* Keeps an outlet open for the open flow <e>, if it needs one. Call this each second. */
 void lb_udp_range_keep(const struct lb_udp_entry *e);
 /* Closes the outlets with <port>, so that another socket can be bound to it. */

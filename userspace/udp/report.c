@@ -8,33 +8,40 @@
 #include <lb/flow.h>
 
 #include "base/cleanup.h"
-#include "udp/internal.h"
 #include "udp/nat/prepare.h"
+#include "udp/shard.h"
 
 /* The log says at most so often that the table is full, and so often that the ports are. */
 #define WARN_MS 60000u
+
+static void report_add(struct lb_udp_report *r, const struct lb_udp *u)
+{
+	r->flows += lb_count_read(&u->open_count);
+	r->awaited += lb_count_read(&u->awaited_count);
+	r->late += lb_count_read(&u->late);
+	for (size_t i = 0; i < LB_UDP_DROP_MAX_; i++)
+		r->dropped[i] += lb_count_read(&u->opts.account->ends.dropped[i]);
+	for (size_t i = 0; i < LB_CARRIER_MAX_; i++)
+		r->on_path[i] += lb_count_read(&u->on_path[i]);
+	if (u != u->home)
+		r->assisted[r->assistants_count++] = lb_count_read(&u->sent);
+}
 
 struct lb_udp_report lb_udp_report(const struct lb_udp *u)
 {
 	const struct lb_udp_meta *meta = u->opts.table.meta;
 	uint64_t used = __atomic_load_n(&meta->used, __ATOMIC_RELAXED);
-	uint64_t free = lb_count_read(&u->free_count);
+	uint64_t free = lb_count_read(&u->common->free_count);
 	struct lb_udp_report r = {
-		.flows = lb_count_read(&u->open_count),
 		.entries = used - MIN(used, free),
-		.awaited = lb_count_read(&u->awaited_count),
 		.entries_max = meta->entries,
 		.ports = lb_count_read(&u->opts.fds->ports),
 		.program = u->opts.program,
-		.first_assistant = u->opts.first_assistant,
-		.late = lb_count_read(&u->late),
+		.first_assistant = u->opts.first_other,
 	};
 
-	for (size_t i = 0; i < LB_UDP_DROP_MAX_; i++)
-		r.dropped[i] = lb_count_read(&u->opts.account->ends.dropped[i]);
-	for (size_t i = 0; i < LB_CARRIER_MAX_; i++)
-		r.on_path[i] = lb_count_read(&u->on_path[i]);
-	r.assistants_count = lb_udp_outboxes_report(u->outboxes, r.assisted);
+	lb_udp_for_each_shard (s, u)
+		report_add(&r, s);
 	return r;
 }
 
@@ -53,7 +60,7 @@ uint32_t lb_udp_overflows_of(int fd)
 
 void lb_udp_count_overflows(struct lb_udp *u)
 {
-	lb_list_for_each (node, &u->listeners) {
+	lb_list_for_each (node, &u->common->listeners) {
 		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
 		uint32_t now = lb_udp_overflows_of(l->socket.fd);
 
@@ -68,12 +75,14 @@ void lb_udp_count_overflows(struct lb_udp *u)
 
 void lb_udp_warn_refused(struct lb_udp *u, const struct lb_rule *rule, enum lb_reason reason)
 {
-	uint64_t now_ms = lb_loop_now_ms(u->loop), *next_ms = &u->warn_ms[reason == LB_REASON_FULL];
+	uint64_t now_ms = lb_loop_now_ms(u->loop),
+		 *next_ms = &u->common->warn_ms[reason == LB_REASON_FULL];
+	uint64_t was_ms = __atomic_load_n(next_ms, __ATOMIC_RELAXED);
 	const char *name = rule->config->name;
 
-	if ((reason != LB_REASON_FULL && reason != LB_REASON_NO_PORT) || now_ms < *next_ms)
+	if ((reason != LB_REASON_FULL && reason != LB_REASON_NO_PORT) || now_ms < was_ms ||
+	    !__sync_bool_compare_and_swap(next_ms, was_ms, now_ms + WARN_MS))
 		return;
-	*next_ms = now_ms + WARN_MS;
 	if (reason == LB_REASON_FULL)
 		lb_warn("rule %s: new UDP flows are refused: the table of %u flows is full; raise "
 			"udp.max_flows, or end flows sooner with udp.answers or timeouts.idle_ms",

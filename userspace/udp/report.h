@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* What lbctl and the metrics show of UDP. The worker's thread, unless a comment says otherwise. */
+/* What lbctl and the metrics show of UDP. As in udp.h, <u> is the last worker's shard. */
 #ifndef LB_UDP_REPORT_H
 #define LB_UDP_REPORT_H
 
@@ -15,7 +15,8 @@ struct lb_udp_report {
 	uint64_t on_path
 		[LB_CARRIER_MAX_]; /* open flows, by their path when they were last counted */
 	uint64_t dropped[LB_UDP_DROP_MAX_];
-	uint64_t assisted[LB_UDP_OUTBOXES_MAX]; /* datagrams that each assistant has sent */
+	/* The datagrams that each worker but the last has sent, from <first_assistant> on. */
+	uint64_t assisted[LB_UDP_SHARDS_MAX - 1];
 	uint32_t first_assistant, assistants_count;
 	const struct lb_udp_program *program; /* has further counters; may be NULL */
 };

@@ -15,7 +15,7 @@
 #include "base/cleanup.h"
 #include "host/networks.h"
 #include "udp/client_port.h"
-#include "udp/internal.h"
+#include "udp/lane.h"
 #include "udp/proxy_protocol.h"
 #include "udp/target.h"
 
@@ -126,7 +126,7 @@ void lb_udp_refused(struct lb_udp_entry *e, const struct lb_udp_message *m, int 
 	}
 	lb_udp_account(e);
 	/* The rule of a flow without a listener may be removed, and must get no further flow. */
-	has_try = retry_note(e, error) && !e->socket;
+	has_try = retry_note(e, error) && !e->socket && lb_udp_lane_hold(e);
 	if (e->served || e->rule->config->udp.per_datagram) {
 		if (has_try && m)
 			retry_in_next_flow(e, m, error);
@@ -196,29 +196,50 @@ static bool retry_recover(const struct lb_udp_flow *f, struct lb_udp_message *qu
 	return quoted->bytes == (sizes & 0xffff) || (quoted->bytes && quoted->bytes == sizes >> 16);
 }
 
+/* The key of the flow that <quoted> has left. An ICMP error goes to the datagram's source. */
+static struct lb_udp_key retry_key_of(const struct lb_udp_message *quoted)
+{
+	struct lb_udp_key key = lb_udp_key_of(&quoted->peer, &quoted->own);
+
+	key.own_port = htons(quoted->own_port);
+	return key;
+}
+
+static bool retry_on_report(struct lb_udp *u, struct lb_udp_letter *l)
+{
+	const struct lb_udp_key key = retry_key_of(&l->message);
+	struct lb_udp_entry *e = lb_udp_find_at_socket(u, &key);
+	struct lb_udp_error report = l->report;
+	bool is_whole;
+
+	report.quoted = l->message;
+	report.quoted.tos = 0; /* it is that of the ICMP message */
+	if (!e || !retry_believes(e, &report) ||
+	    (e->rule && !retry_is_port_closed(&report) && lb_udp_outlasts(e, report.error)))
+		return true;
+	is_whole =
+		retry_recover(lb_udp_flow_of(e), &report.quoted) && retry_trusts_quote(u, &report);
+	lb_udp_refused(e, is_whole ? &report.quoted : NULL, report.error);
+	return true;
+}
+
 void lb_udp_read_errors(struct lb_udp *u, struct lb_udp_port *port)
 {
-	struct lb_udp_error report;
+	struct lb_udp_letter l = {.fn = retry_on_report};
 
 	for (uint32_t i = 0; i < LB_UDP_BATCH; i++) {
-		const struct lb_udp_message *m = &report.quoted;
-		struct lb_udp_entry *e;
 		struct lb_udp_key key;
+		struct lb_udp *keeper;
 
-		if (!lb_udp_io_receive_error(u->io, port->socket, &report))
+		if (!lb_udp_io_receive_error(u->io, port->socket, &l.report))
 			return;
-		/* An ICMP error goes to the source of the datagram that it is about. */
-		key = lb_udp_key_of(&m->peer, &m->own);
-		key.own_port = htons(port->number);
-		e = lb_udp_find_at_socket(u, &key);
-		if (!e || !retry_believes(e, &report))
-			continue;
-		if (e->rule && !retry_is_port_closed(&report) && lb_udp_outlasts(e, report.error))
-			continue;
-		report.quoted.tos = 0; /* it is that of the ICMP message */
-		if (!retry_recover(lb_udp_flow_of(e), &report.quoted) ||
-		    !retry_trusts_quote(u, &report))
-			m = NULL;
-		lb_udp_refused(e, m, report.error);
+		l.message = l.report.quoted;
+		l.message.own_port = port->number;
+		key = retry_key_of(&l.message);
+		keeper = lb_udp_keeper(u, lb_udp_entry_at_socket(u, &key));
+		if (keeper == u)
+			(void)retry_on_report(u, &l);
+		else if (keeper)
+			(void)lb_udp_post(u, keeper, &l);
 	}
 }

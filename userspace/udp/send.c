@@ -7,6 +7,9 @@
 #include <string.h>
 #include <sys/param.h>
 
+/* Each ICMP report that another thread reads may fail one call (sock_dequeue_err_skb). */
+#define TRIES_AFTER_ICMP 16u
+
 /* The memory that one struct msghdr points to. */
 struct send_frame {
 	struct iovec iov[2];
@@ -71,6 +74,14 @@ static struct msghdr send_compose(struct send_frame *f, const struct lb_udp_pref
 	return msg;
 }
 
+/* So often a datagram is tried that meets <error>. ICMP may have left that for another one. */
+static uint32_t send_tries(int error)
+{
+	if (error == ECONNREFUSED || error == EHOSTUNREACH || error == ENETUNREACH)
+		return TRIES_AFTER_ICMP;
+	return error == EAGAIN ? 1 : 2;
+}
+
 /*
  * Sends a message that sendmmsg(2) has not taken. Returns 0, or a positive errno with <m> reduced
  * to what is left.
@@ -85,10 +96,9 @@ static int send_singly(int fd, const struct lb_udp_prefix *prefix, struct lb_udp
 		struct send_frame frame;
 		struct msghdr msg = send_compose(&frame, prefix, &one);
 
-		/* The second call is for an error that ICMP has left since the batch. */
-		if (sendmsg(fd, &msg, MSG_DONTWAIT) < 0 &&
-		    (errno == EAGAIN || sendmsg(fd, &msg, MSG_DONTWAIT) < 0))
-			return errno;
+		for (uint32_t tries = 1; sendmsg(fd, &msg, MSG_DONTWAIT) < 0; tries++)
+			if (tries >= send_tries(errno))
+				return errno;
 		m->data += one.bytes;
 		m->bytes -= one.bytes;
 	}

@@ -49,19 +49,17 @@ struct lb_udp_prefix {
 struct lb_udp_parcel {
 	struct lb_udp_socket socket;
 	struct lb_udp_message message;
-	uint64_t tag; /* for the callbacks of struct lb_udp_sender */
-	int error;    /* a positive errno; <message> is then what has not left */
+	uint32_t *parcels; /* atomic: keeps <socket> open by counting its queued parcels; or NULL */
+	uint64_t tag;      /* for the callbacks of struct lb_udp_sender */
+	int error;         /* a positive errno; <message> is then what has not left */
 	struct lb_udp_prefix prefix;
 };
 
 /* The code that makes the parcels. */
 struct lb_udp_sender {
-	/* Sees parcels just before they leave, in the thread that sends them. May be NULL. */
+	/* Sees parcels just before they leave. May be NULL. */
 	void (*before)(void *arg, const struct lb_udp_parcel *all, uint32_t count);
-	/*
-	 * Is told of a message that the kernel did not take, in the thread that has queued it. It
-	 * may send <m> elsewhere.
-	 */
+	/* Is told of a message that the kernel did not take. It may send <m> elsewhere. */
 	void (*unsent)(void *arg, uint64_t tag, const struct lb_udp_message *m, int error);
 	void *arg;
 };

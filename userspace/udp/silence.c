@@ -20,24 +20,24 @@ static struct lb_udp_asker *silence_asker(struct lb_udp *u, const struct lb_rule
 					  struct lb_addr client, bool add)
 {
 	uint64_t key = lb_hash_mix(lb_client_hash(&client) ^ rule->id);
-	struct lb_udp_asker *a = &u->silences.clients[key % LB_UDP_SILENCES];
+	struct lb_udp_asker *a = &u->common->silences.clients[key % LB_UDP_SILENCES];
 
 	if (a->key != key && add)
 		*a = (struct lb_udp_asker){.key = key};
 	return a->key == key ? a : NULL;
 }
 
-enum lb_udp_blame lb_udp_silence_note(const struct lb_udp_entry *e)
+static enum lb_udp_blame silence_note(const struct lb_udp_entry *e)
 {
+	LB_UDP_LOCKED(&e->udp->common->lock);
 	const struct lb_backend *b = e->backend;
-	struct lb_udp_silence *s = &e->udp->silences.backends[b->id % LB_UDP_SILENCES];
-	struct lb_udp_asker *a;
+	struct lb_udp_silence *s = &e->udp->common->silences.backends[b->id % LB_UDP_SILENCES];
+	struct lb_udp_asker *a =
+		silence_asker(e->udp, e->rule, lb_udp_client_of(lb_udp_flow_of(e)), true);
+	uint64_t answered_ns = lb_udp_answered_ns(b);
 
-	if (!silence_applies(e->rule))
-		return LB_UDP_BLAME_UNKNOWN;
-	a = silence_asker(e->udp, e->rule, lb_udp_client_of(lb_udp_flow_of(e)), true);
-	if (s->backend != b->id || s->answered_ns != b->answered_ns)
-		*s = (struct lb_udp_silence){.backend = b->id, .answered_ns = b->answered_ns};
+	if (s->backend != b->id || s->answered_ns != answered_ns)
+		*s = (struct lb_udp_silence){.backend = b->id, .answered_ns = answered_ns};
 	if (!s->turns || a->answered_ns > s->turn_ns) {
 		s->turns += s->turns < ENOUGH;
 		s->turn_ns = lb_loop_now_ns(e->udp->loop);
@@ -49,25 +49,37 @@ enum lb_udp_blame lb_udp_silence_note(const struct lb_udp_entry *e)
 	return s->turns < ENOUGH ? LB_UDP_BLAME_SUSPECTED : LB_UDP_BLAME_BACKEND;
 }
 
-void lb_udp_silence_answered(const struct lb_udp_entry *e, uint64_t ns)
+enum lb_udp_blame lb_udp_silence_note(const struct lb_udp_entry *e)
 {
-	struct lb_udp_asker *a;
-
-	if (!silence_applies(e->rule))
-		return;
-	a = silence_asker(e->udp, e->rule, lb_udp_client_of(lb_udp_flow_of(e)), false);
-	if (a)
-		a->answered_ns = MAX(a->answered_ns, ns);
+	return silence_applies(e->rule) ? silence_note(e) : LB_UDP_BLAME_UNKNOWN;
 }
 
-uint64_t lb_udp_silence_take_suspect(struct lb_udp *u, const struct lb_rule *rule,
+void lb_udp_silence_answered(const struct lb_udp_entry *e, uint64_t ns)
+{
+	if (silence_applies(e->rule)) {
+		LB_UDP_LOCKED(&e->udp->common->lock);
+		struct lb_udp_asker *a =
+			silence_asker(e->udp, e->rule, lb_udp_client_of(lb_udp_flow_of(e)), false);
+
+		if (a)
+			a->answered_ns = MAX(a->answered_ns, ns);
+	}
+}
+
+static uint64_t silence_take_suspect(struct lb_udp *u, const struct lb_rule *rule,
 				     const struct lb_addr *client)
 {
-	struct lb_udp_asker *a =
-		silence_applies(rule) ? silence_asker(u, rule, *client, false) : NULL;
+	LB_UDP_LOCKED(&u->common->lock);
+	struct lb_udp_asker *a = silence_asker(u, rule, *client, false);
 	uint64_t id = a ? a->avoids : 0;
 
 	if (a)
 		a->avoids = 0;
 	return id;
+}
+
+uint64_t lb_udp_silence_take_suspect(struct lb_udp *u, const struct lb_rule *rule,
+				     const struct lb_addr *client)
+{
+	return silence_applies(rule) ? silence_take_suspect(u, rule, client) : 0;
 }

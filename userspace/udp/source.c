@@ -15,19 +15,31 @@
 /* A flow whose client sends for this time without an answer may need another address. */
 #define UNANSWERED_NS 1000000000ull
 
-const struct lb_addr *lb_udp_source_address(const struct lb_udp *u, const struct lb_backend *b,
-					    struct lb_source *s)
+static struct lb_addr source_picked(const struct lb_udp *u, const struct lb_backend *b,
+				    struct lb_source *s)
 {
 	uint64_t now_ns = lb_loop_now_ns(u->loop);
+	LB_UDP_LOCKED(&u->common->lock);
 
-	if (s->own.sa.sa_family)
-		return &s->own;
-	if (!s->picked_ns || now_ns - s->picked_ns > PICKED_NS) {
+	if (!s->picked_ns || now_ns > s->picked_ns + PICKED_NS) {
 		if (!lb_own_address_for_udp(&b->addr, &s->picked))
 			s->picked = (struct lb_addr){0};
 		s->picked_ns = now_ns;
 	}
-	return &s->picked;
+	return s->picked;
+}
+
+static void source_pick_again(const struct lb_udp *u, struct lb_source *s)
+{
+	LB_UDP_LOCKED(&u->common->lock);
+
+	s->picked_ns = 0;
+}
+
+struct lb_addr lb_udp_source_address(const struct lb_udp *u, const struct lb_backend *b,
+				     struct lb_source *s)
+{
+	return s->own.sa.sa_family ? s->own : source_picked(u, b, s);
 }
 
 bool lb_udp_lost_source(const struct lb_udp_entry *e, bool failed)
@@ -42,7 +54,7 @@ bool lb_udp_lost_source(const struct lb_udp_entry *e, bool failed)
 	    lb_own_address_is_here(&own))
 		return false;
 	lb_sources_look_again(sources);
-	sources->all[sources->count].picked_ns = 0;
+	source_pick_again(e->udp, &sources->all[sources->count]);
 	return true;
 }
 
@@ -52,15 +64,15 @@ bool lb_udp_source_is_outdated(const struct lb_udp_entry *e)
 	const struct lb_udp_flow *f = lb_udp_flow_of(e);
 	uint64_t asked_ns = __atomic_load_n(&f->side[LB_LEG_CLIENT].last_ns, __ATOMIC_RELAXED);
 	uint64_t answered_ns = __atomic_load_n(&f->side[LB_LEG_BACKEND].last_ns, __ATOMIC_RELAXED);
-	const struct lb_addr *picked;
+	struct lb_addr picked;
 	uint8_t bytes[16];
 
 	if (f->from_client || !sources || sources->count ||
 	    asked_ns < MAX(answered_ns, f->begin_ns) + UNANSWERED_NS)
 		return false;
 	picked = lb_udp_source_address(e->udp, e->backend, &sources->all[0]);
-	if (!picked->sa.sa_family)
+	if (!picked.sa.sa_family)
 		return false;
-	lb_addr_to_bytes(picked, bytes);
+	lb_addr_to_bytes(&picked, bytes);
 	return memcmp(bytes, f->side[LB_LEG_BACKEND].key.own, sizeof(bytes));
 }

@@ -118,7 +118,7 @@ static bool stay_has_waited_enough(struct lb_udp_entry *e)
 	bool converses = stay_is_conversation(e), was_overdue = e->stay.overdue;
 
 	if (converses)
-		answered_ns = MAX(answered_ns, e->backend->answered_ns);
+		answered_ns = MAX(answered_ns, lb_udp_answered_ns(e->backend));
 	if (answered_ns >= e->stay.silent_ns) {
 		e->stay.silent_ns = asked_ns > answered_ns ? now_ns : 0;
 		e->stay.overdue = false;
@@ -135,7 +135,7 @@ static bool stay_has_waited_enough(struct lb_udp_entry *e)
 /* Routers send few ICMP errors, so one about any flow of a backend shows that the trouble lasts. */
 static uint64_t *stay_last_error_ns(const struct lb_udp_entry *e)
 {
-	return &e->udp->error_ns[e->backend->id % LB_UDP_BACKEND_LISTS];
+	return &e->udp->common->error_ns[e->backend->id % LB_UDP_BACKEND_LISTS];
 }
 
 /* A new flow or a single question loses nothing at another backend, so it does not wait. */
@@ -156,7 +156,7 @@ bool lb_udp_outlasts(struct lb_udp_entry *e, int error)
 	/* The kernel may have forwarded the datagram after this iteration began. */
 	uint64_t now_ns = lb_clock_ns();
 
-	*stay_last_error_ns(e) = now_ns;
+	__atomic_store_n(stay_last_error_ns(e), now_ns, __ATOMIC_RELAXED);
 	if (!stay_is_established(e, error))
 		return false;
 	if (stay_last_ns(e, LB_LEG_BACKEND) >= e->stay.failing_ns)
@@ -167,7 +167,7 @@ bool lb_udp_outlasts(struct lb_udp_entry *e, int error)
 /* Without an answer, a datagram that no error follows shows that the trouble is over. */
 static void stay_forget_errors(struct lb_udp_entry *e)
 {
-	if (e->stay.passed_ns <= *stay_last_error_ns(e))
+	if (e->stay.passed_ns <= __atomic_load_n(stay_last_error_ns(e), __ATOMIC_RELAXED))
 		e->stay.passed_ns = stay_last_ns(e, LB_LEG_CLIENT);
 	else if (lb_loop_now_ns(e->udp->loop) > e->stay.passed_ns + ERROR_DELAY_NS)
 		e->stay.failing_ns = 0;

@@ -8,14 +8,16 @@
 #include "base/cleanup.h"
 #include "rule/paths.h"
 #include "udp/client_port.h"
-#include "udp/internal.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
 #include "udp/report.h"
+#include "udp/shard.h"
 #include "udp/target.h"
 
 /* Most flows end without a system call. */
 #define PRICE_OF_ENDING (LB_FLOW_SLICE / 256)
+
+_Static_assert(LB_UDP_SHARDS_MAX <= LB_ROTA_SEATS_MAX, "LB_FLOW_STORES_MAX has room for all");
 
 static void udp_visit(struct lb_flow_cursor *at, struct lb_udp_entry *e)
 {
@@ -44,23 +46,26 @@ static bool udp_slice(struct lb_flow_cursor *at)
 {
 	struct lb_udp *u = lb_container_of(at->store, struct lb_udp, store);
 	const struct lb_flow_visitor *v = &at->visitor;
+	uint32_t used;
 
 	/* The kernel must begin no further flow by the old rules. */
-	if (!at->begun && (v->which.denied_by || v->changes))
+	if (u == u->home && !at->begun && (v->which.denied_by || v->changes))
 		lb_udp_close_stocks(u);
 	lb_udp_collect(u);
 	if (u->paused)
 		return false;
 	if (v->cut && v->which.backend)
 		return udp_cut_backend(u, at);
-	while (at->index < u->opts.table.meta->used && at->spent < LB_FLOW_SLICE) {
-		struct lb_udp_entry *e = &u->entries[at->index++];
+	used = __atomic_load_n(&u->opts.table.meta->used, __ATOMIC_RELAXED);
+	for (; at->index < used && at->spent < LB_FLOW_SLICE; at->index++) {
+		struct lb_udp_entry *e = &u->entries[at->index];
+		bool is_open = lb_udp_keeper(u, at->index) == u && e->is_open;
 
-		at->spent += e->is_open ? LB_FLOW_PRICE_OF_LOOK : LB_FLOW_PRICE_OF_EMPTY;
-		if (e->is_open)
+		at->spent += is_open ? LB_FLOW_PRICE_OF_LOOK : LB_FLOW_PRICE_OF_EMPTY;
+		if (is_open)
 			udp_visit(at, e);
 	}
-	return at->index < u->opts.table.meta->used;
+	return at->index < used;
 }
 
 static void udp_snapshot(const struct lb_flow_ref *ref, struct lb_flow_snapshot *ret)
@@ -180,40 +185,40 @@ static void udp_on_message(void *arg)
 /* Any thread. Without memory for the message, each flow notices the change at its next visit. */
 static void udp_on_table(struct lb_select_observer *o, const struct lb_select_view *view)
 {
-	struct lb_udp *u = lb_container_of(o, struct lb_udp, sweep.observer);
+	const struct lb_udp_common *c = lb_container_of(o, struct lb_udp_common, observer);
 
-	if (!__atomic_exchange_n(&u->sweep.posted, true, __ATOMIC_ACQ_REL) &&
-	    lb_loop_post(u->loop, udp_on_message, u))
-		__atomic_store_n(&u->sweep.posted, false, __ATOMIC_RELAXED);
+	lb_udp_for_each_shard (u, c->shards[0])
+		if (!__atomic_exchange_n(&u->sweep.posted, true, __ATOMIC_ACQ_REL) &&
+		    lb_loop_post(u->loop, udp_on_message, u))
+			__atomic_store_n(&u->sweep.posted, false, __ATOMIC_RELAXED);
 }
 
-static const struct lb_flow_store_ops udp_ops = {
-	.slice = udp_slice,
-	.snapshot = udp_snapshot,
-	.details = udp_details,
-	.count_bytes = udp_count_bytes,
-	.count_rest = udp_count_rest,
-	.cut = udp_cut,
-	.follow = udp_follow,
-	.follows = LB_FLOW_NEW_RULES,
-};
+#define UDP_OPS                                                               \
+	.slice = udp_slice, .snapshot = udp_snapshot, .details = udp_details, \
+	.count_bytes = udp_count_bytes, .cut = udp_cut, .follow = udp_follow, \
+	.follows = LB_FLOW_NEW_RULES
 
-struct lb_flow_store *lb_udp_flows(struct lb_udp *u)
+static const struct lb_flow_store_ops udp_ops = {UDP_OPS};
+static const struct lb_flow_store_ops udp_home_ops = {UDP_OPS, .count_rest = udp_count_rest,
+						      .is_last = true};
+
+struct lb_flow_store *lb_udp_flows(struct lb_udp *u, uint32_t index)
 {
-	return &u->store;
+	return index <= u->index ? &u->common->shards[index]->store : NULL;
 }
 
 void lb_udp_flows_init(struct lb_udp *u)
 {
-	u->store = (struct lb_flow_store){.ops = &udp_ops, .account = u->opts.account};
+	u->store = (struct lb_flow_store){.ops = u == u->home ? &udp_home_ops : &udp_ops,
+					  .account = u->opts.account};
 	u->sweep.at =
 		(struct lb_flow_cursor){.store = &u->store, .visitor.visit = udp_check_backend};
-	u->sweep.observer.changed = udp_on_table;
+	u->common->observer.changed = udp_on_table;
 	for (size_t i = 0; i < LB_UDP_BACKEND_LISTS; i++)
 		lb_list_init(&u->by_backend[i]);
 }
 
 void lb_udp_observe(struct lb_udp *u, const struct lb_rule *rule)
 {
-	lb_select_observe(rule->select, u ? &u->sweep.observer : NULL);
+	lb_select_observe(rule->select, u ? &u->common->observer : NULL);
 }

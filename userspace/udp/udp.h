@@ -1,17 +1,18 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The flows of all rules with `protocol: udp`. One worker runs them, so they need no lock, and a
- * client has one flow however many processors receive its datagrams. Other workers help it to send
- * (outbox.h). The UDP worker's thread only, unless a comment says otherwise.
+ * The flows of all rules with `protocol: udp`. Up to 16 workers keep them (shard.h). These
+ * functions take the last worker's shard, in that worker's thread, unless a comment says otherwise.
  */
 #ifndef LB_UDP_UDP_H
 #define LB_UDP_UDP_H
 
+#include "base/cleanup.h"
 #include "base/fd_budget.h"
 #include "flow/store.h"
 #include "loop/loop.h"
-#include "udp/outbox.h"
 #include "udp/table/table.h"
+
+#define LB_UDP_SHARDS_MAX 16u
 
 struct lb_steer;
 struct lb_udp;
@@ -19,9 +20,9 @@ struct lb_udp;
 /* All pointers are borrowed. */
 struct lb_udp_opts {
 	struct lb_account *account;
-	/* The loops of the workers from <first_assistant> on. */
-	struct lb_loop *assistants[LB_UDP_OUTBOXES_MAX];
-	uint32_t first_assistant, assistants_count;
+	/* The accounts of the other workers that may keep flows, from <first_other> on. */
+	struct lb_account *others[LB_UDP_SHARDS_MAX - 1];
+	uint32_t first_other, others_count;
 	struct lb_udp_table table;
 	struct lb_udp_program *program; /* that works on <table>; NULL: <why> there is none */
 	enum lb_why why;
@@ -33,7 +34,7 @@ struct lb_udp_opts {
 	bool paused;                 /* it waits for lb_udp_adopt() */
 };
 
-/* Returns 0 or -errno. It may be called before the worker runs. */
+/* Returns 0 or -errno. With <paused> it may be called before the workers run. */
 int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts);
 /* Begins a stop. All clients are still served, but lb_udp_report.awaited only falls. */
 void lb_udp_drain(struct lb_udp *u);
@@ -48,10 +49,20 @@ bool lb_udp_finish(struct lb_udp *u);
  * or -errno.
  */
 int lb_udp_follow_host(struct lb_udp *u);
-/* Closes the listeners, and ends the flows as `drained`. */
+/* Closes the listeners, and ends the flows as `drained`. The other workers must still run. */
 void lb_udp_stop(struct lb_udp *u);
-/* Stops <u> and closes all sockets. Does nothing for NULL inside. */
+/* No worker may run. If they have, <u> must be stopped. Does nothing for NULL inside. */
 void lb_udp_free(struct lb_udp **u);
+
+/*
+ * Makes the other workers wait until lb_udp_go_on(), so that they see several changes as one. The
+ * functions that need this do it themselves. Calls may nest. Returns <home>, which may be NULL.
+ */
+struct lb_udp *lb_udp_halt(struct lb_udp *home);
+void lb_udp_go_on(struct lb_udp **home);
+/* Halts until the end of the block. */
+#define LB_UDP_HALTED(home) \
+	LB_AUTO(lb_udp_go_on) __attribute__((unused)) struct lb_udp *halted_ = lb_udp_halt(home)
 
 /* --- listeners -------------------------------------------------------------------------------- */
 
@@ -104,7 +115,8 @@ enum lb_why lb_udp_why_not_nat(const struct lb_udp *u, const struct lb_rule *rul
 
 /* --- flows ------------------------------------------------------------------------------------ */
 
-struct lb_flow_store *lb_udp_flows(struct lb_udp *u);
+/* Returns the store of the shard <index>; NULL: there are fewer. The last is that of <u>. */
+struct lb_flow_store *lb_udp_flows(struct lb_udp *u, uint32_t index);
 /*
  * From now on, flows of <rule> end as soon as their backend is out, even if no socket sees their
  * datagrams. With <u> NULL that stops, and it must before <u> is freed. Main thread.

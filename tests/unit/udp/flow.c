@@ -165,7 +165,7 @@ static void ejected_backends_keep_their_flows_while_there_is_no_other(void **sta
 /* Returns the number of slices that it takes to end <which>. */
 static uint32_t cut(struct lb_flows which)
 {
-	struct lb_flow_cursor s = {.store = lb_udp_flows(udp),
+	struct lb_flow_cursor s = {.store = lb_udp_flows(udp, 0),
 				   .visitor = LB_FLOW_CUTTER(which, LB_REASON_DRAINED)};
 	uint32_t slices = 0;
 	bool more;

@@ -70,6 +70,7 @@ static int begin(void **state)
 	used = 0;
 	fill = (struct lb_conntrack_fill){.most = 1600};
 	config = (struct lb_rule_config){.name = "u", .timeouts.idle_ms = 180000};
+	udp.home = &udp;
 	udp.entries = entries;
 	udp.opts.table.flows = flows;
 	return lb_loop_new(&udp.loop) || lb_udp_tracked_new(&udp);

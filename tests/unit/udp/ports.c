@@ -60,11 +60,12 @@ static struct lb_udp_port *draw(uint16_t backend)
 	struct lb_udp_port *port;
 
 	f->side[1].key = (struct lb_udp_key){.peer_port = htons(backend)};
-	port = lb_udp_ports_draw(ports, &f->side[1].key);
+	port = lb_udp_ports_draw(ports, &f->side[1].key, meta.used);
 	if (!port)
 		return NULL;
 	assert_int_equal(ntohs(f->side[1].key.own_port), port->number);
-	assert_true(lb_udp_table_link(&table, 1, meta.used++));
+	meta.used++;
+	assert_true(lb_udp_table_has_port(&table, &f->side[1].key));
 	lb_udp_set_stage(f, LB_UDP_OPEN);
 	return port;
 }

@@ -43,7 +43,7 @@ struct lb_source {
 	uint64_t looked_ns; /* when <absent> was last determined */
 	bool absent;        /* this host does not have the address <own> */
 	uint64_t told_ns;   /* when the log last reported that no port is left */
-	/* For UDP's worker: the address that the kernel has picked if <own> has no family. */
+	/* Under UDP's lock: the address that the kernel has picked if <own> has no family. */
 	struct lb_addr picked;
 	uint64_t picked_ns;
 	struct lb_udp_lease lease;

@@ -72,7 +72,15 @@ static int udp_part_open(struct lb_service *s, struct lb_opening *o)
 		       : udp_open(s, s->config, false, o->udp_table_fd);
 }
 
-/* Gives the table, if there is one, to its worker. */
+static void udp_add_stores(struct lb_service *s, struct lb_udp *udp, uint32_t first_other)
+{
+	for (uint32_t i = 0; lb_udp_flows(udp, i); i++)
+		lb_flow_stores_add(&s->limits.stores, lb_udp_flows(udp, i),
+				   lb_udp_flows(udp, i + 1) ? first_other + i
+							    : lb_service_udp_worker(s));
+}
+
+/* Gives the table, if there is one, to the last workers. */
 static int udp_part_join(struct lb_service *s)
 {
 	struct lb_flow_env *env = s->envs[lb_service_udp_worker(s)];
@@ -89,10 +97,10 @@ static int udp_part_join(struct lb_service *s)
 
 	if (!s->udp_store || env->udp)
 		return 0;
-	opts.assistants_count = MIN(lb_service_udp_worker(s), LB_UDP_OUTBOXES_MAX);
-	opts.first_assistant = lb_service_udp_worker(s) - opts.assistants_count;
-	for (uint32_t i = 0; i < opts.assistants_count; i++)
-		opts.assistants[i] = s->envs[opts.first_assistant + i]->carrier.loop;
+	opts.others_count = MIN(lb_service_udp_worker(s), LB_UDP_SHARDS_MAX - 1);
+	opts.first_other = lb_service_udp_worker(s) - opts.others_count;
+	for (uint32_t i = 0; i < opts.others_count; i++)
+		opts.others[i] = &s->envs[opts.first_other + i]->account;
 	opts.table = s->udp_store->table;
 	opts.program = s->udp_store->program;
 	opts.why = s->udp_store->why;
@@ -102,7 +110,7 @@ static int udp_part_join(struct lb_service *s)
 	if (err)
 		lb_err("udp: %s", strerror(-err));
 	else
-		lb_flow_stores_add(&s->limits.stores, lb_udp_flows(udp), env->store.worker);
+		udp_add_stores(s, udp, opts.first_other);
 	return err;
 }
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Brings udp/ into service: its table, and its part of the last worker. A daemon has neither until
+ * Brings udp/ into service: its table, and its shards in the workers. A daemon has neither until
  * a configuration has a rule with `protocol: udp`. Main thread.
  */
 #ifndef LB_SERVICE_PARTS_UDP_H
@@ -8,7 +8,7 @@
 
 #include "service/internal.h"
 
-/* The first workers have the flow tables of TCP, so UDP takes the other end. */
+/* The worker with UDP's home shard. The first ones have the flow tables of TCP. */
 static inline uint32_t lb_service_udp_worker(const struct lb_service *s)
 {
 	return s->workers_count - 1;

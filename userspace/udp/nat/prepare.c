@@ -22,6 +22,7 @@
 #include "rule/paths.h"
 #include "udp/nat/stock.h"
 #include "udp/offload/offload.h"
+#include "udp/shard.h"
 
 #define NS_PER_MS 1000000ull
 /* While turns are taken, a stock is filled so often, with enough for so many of these ticks. */
@@ -98,19 +99,20 @@ static void prepare_count(struct lb_udp *u, const struct lb_rule *rule, struct l
 {
 	uint64_t now_ms = lb_loop_now_ms(u->loop);
 
-	if (now_ms - pace->since_ms >= MANY_MS)
-		*pace = (struct lb_udp_pace){.since_ms = now_ms};
-	pace->flows += flows;
-	if (pace->flows >= MANY_FLOWS)
-		__atomic_store_n(&u->many_ms[rule->index % LB_UDP_BUSY_RULES], now_ms,
+	if (now_ms >= __atomic_load_n(&pace->since_ms, __ATOMIC_RELAXED) + MANY_MS) {
+		__atomic_store_n(&pace->since_ms, now_ms, __ATOMIC_RELAXED);
+		__atomic_store_n(&pace->flows, 0, __ATOMIC_RELAXED);
+	}
+	if (__atomic_add_fetch(&pace->flows, flows, __ATOMIC_RELAXED) >= MANY_FLOWS)
+		__atomic_store_n(&u->common->many_ms[rule->index % LB_UDP_BUSY_RULES], now_ms,
 				 __ATOMIC_RELAXED);
 }
 
 /* Whether `auto` leaves <rule> to the daemon. */
 static bool prepare_is_quiet(const struct lb_udp *u, const struct lb_rule *rule, uint64_t now_ms)
 {
-	uint64_t many_ms =
-		__atomic_load_n(&u->many_ms[rule->index % LB_UDP_BUSY_RULES], __ATOMIC_RELAXED);
+	uint64_t many_ms = __atomic_load_n(&u->common->many_ms[rule->index % LB_UDP_BUSY_RULES],
+					   __ATOMIC_RELAXED);
 
 	return rule->config->acceleration == LB_ACCELERATION_AUTO &&
 	       (!many_ms || now_ms >= many_ms + QUIET_MS);
@@ -133,7 +135,24 @@ static enum lb_why prepare_why_not_here(const struct lb_udp *u)
 {
 	if (lb_udp_conntrack_is_used(u->offload))
 		return LB_WHY_CONNTRACK;
-	return lb_loop_now_ms(u->loop) < u->offload->nat_until_ms ? LB_WHY_UNSEEN : LB_WHY_NONE;
+	return lb_udp_conntrack_has_seen_nat(u->offload) ? LB_WHY_UNSEEN : LB_WHY_NONE;
+}
+
+static enum lb_why prepare_why_not_at(struct lb_udp_listener *l)
+{
+	uint8_t known = __atomic_load_n(&l->nat.why, __ATOMIC_RELAXED);
+
+	if (!known) {
+		known = (uint8_t)(prepare_why_not(l->rule) + 1);
+		__atomic_store_n(&l->nat.why, known, __ATOMIC_RELAXED);
+	}
+	return known - 1;
+}
+
+bool lb_udp_wants_stock(const struct lb_udp *u, struct lb_udp_listener *l)
+{
+	return u->offload && !u->stop_ns && !prepare_why_not_at(l) &&
+	       !prepare_is_quiet(u, l->rule, lb_loop_now_ms(u->loop)) && !prepare_why_not_here(u);
 }
 
 /* --- the life of a stock ---------------------------------------------------------------------- */
@@ -156,7 +175,7 @@ static void prepare_close(struct lb_udp_stocker *s)
 	lb_timer_stop(u->loop, &s->timer);
 	u->stockers[s->number] = NULL;
 	while (u->stockers_end && !u->stockers[u->stockers_end - 1])
-		u->stockers_end--;
+		__atomic_fetch_sub(&u->stockers_end, 1, __ATOMIC_RELAXED);
 	free(s);
 }
 
@@ -177,7 +196,7 @@ static void prepare_on_tick(struct lb_timer *t)
 	/* The flush may begin a flow, and prepare_make_room() must not take this stock for it. */
 	lb_timer_start(u->loop, t, RENEW_MS);
 	/* A datagram that the host refuses to send revokes its lease. */
-	lb_udp_offload_flush(u);
+	lb_udp_flush(u);
 	s->head_at_tick = head;
 	s->depth = MAX(s->depth - s->depth / 8, TICKS_AHEAD * taken);
 	s->depth = MIN(MAX(s->depth, DEPTH_MIN), LB_UDP_STOCK_TURNS);
@@ -235,7 +254,7 @@ static struct lb_udp_stocker *prepare_open(struct lb_udp *u, const struct lb_rul
 	s->number = number;
 	s->head_at_tick = mapped->head;
 	u->stockers[number] = s;
-	u->stockers_end = MAX(u->stockers_end, number + 1);
+	__atomic_store_n(&u->stockers_end, MAX(u->stockers_end, number + 1), __ATOMIC_RELAXED);
 	return s;
 }
 
@@ -243,16 +262,18 @@ void lb_udp_close_stocks(struct lb_udp *u)
 {
 	while (u->stockers_end)
 		prepare_close(u->stockers[u->stockers_end - 1]);
-	lb_list_for_each (node, &u->listeners) {
+	lb_list_for_each (node, &u->common->listeners) {
 		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
 
 		if (l->nat.stamps)
 			(void)setsockopt(l->socket.fd, SOL_SOCKET, SO_DETACH_BPF, &(int){0},
 					 sizeof(int));
 		lb_udp_discount_stamps(l);
-		memset(&l->nat, 0, sizeof(l->nat));
+		l->nat.stamps = NULL;
+		__atomic_store_n(&l->nat.why, 0, __ATOMIC_RELAXED);
+		__atomic_store_n(&l->nat.pace.flows, 0, __ATOMIC_RELAXED);
 	}
-	u->witnesses = 0;
+	u->common->witnesses = 0;
 }
 
 void lb_udp_discount_stamps(struct lb_udp_listener *l)
@@ -263,19 +284,18 @@ void lb_udp_discount_stamps(struct lb_udp_listener *l)
 
 /* --- flows of the daemon ---------------------------------------------------------------------- */
 
-static bool prepare_attach_witness(struct lb_udp_listener *l)
+static bool prepare_attach_witness(struct lb_udp *u, struct lb_udp_listener *l)
 {
-	struct lb_udp *u = l->udp;
 	int witness = lb_udp_program_witness_fd(u->opts.program);
 	socklen_t size = sizeof(l->nat.cookie);
 
 	if (l->nat.stamps)
 		return true;
-	if (u->witnesses == LB_UDP_ADDRESSES ||
+	if (u->common->witnesses == LB_UDP_ADDRESSES ||
 	    getsockopt(l->socket.fd, SOL_SOCKET, SO_COOKIE, &l->nat.cookie, &size) ||
 	    setsockopt(l->socket.fd, SOL_SOCKET, SO_ATTACH_BPF, &witness, sizeof(witness)))
 		return false;
-	l->nat.number = u->witnesses++;
+	l->nat.number = u->common->witnesses++;
 	l->nat.stamps = &lb_udp_program_stocks_common(u->opts.program)->stamps[l->nat.number];
 	return true;
 }
@@ -295,27 +315,30 @@ static enum lb_why prepare_serve(struct lb_udp_stocker *s, struct lb_udp_listene
 			return LB_WHY_NONE;
 	if (s->served_count == SERVED_MAX)
 		return LB_WHY_BACKENDS;
-	if (!prepare_attach_witness(l) ||
-	    lb_udp_program_serve(l->udp->opts.program, &address,
+	if (!prepare_attach_witness(s->stock.udp, l) ||
+	    lb_udp_program_serve(s->stock.udp->opts.program, &address,
 				 &(struct lb_udp_served){l->nat.cookie, s->number, l->nat.number}))
 		return LB_WHY_REFUSED;
 	s->served[s->served_count++] = address;
 	return LB_WHY_NONE;
 }
 
-static enum lb_why prepare_for(struct lb_udp_listener *l, const struct lb_udp_key *key)
+static enum lb_why prepare_for(struct lb_udp *u, struct lb_udp_listener *l,
+			       const struct lb_udp_key *key)
 {
-	struct lb_udp_stocker *s = prepare_stocker_of(l->udp, l->rule);
+	struct lb_udp_stocker *s = prepare_stocker_of(u, l->rule);
 	enum lb_why why;
 
-	prepare_count(l->udp, l->rule, &l->nat.pace, 1);
-	if (prepare_is_quiet(l->udp, l->rule, lb_loop_now_ms(l->udp->loop)))
+	prepare_count(u, l->rule, &l->nat.pace, 1);
+	if (prepare_is_quiet(u, l->rule, lb_loop_now_ms(u->loop)))
 		return LB_WHY_FEW_FLOWS;
-	why = prepare_why_not_here(l->udp);
+	why = prepare_why_not_here(u);
 	if (why)
 		return why;
+	if (u != u->home)
+		return LB_WHY_LEASE;
 	if (!s)
-		s = prepare_open(l->udp, l->rule);
+		s = prepare_open(u, l->rule);
 	if (!s)
 		return LB_WHY_BACKENDS;
 	why = prepare_serve(s, l, key);
@@ -331,11 +354,7 @@ enum lb_why lb_udp_note_begun(struct lb_udp_entry *e)
 
 	if (!l || l->rule != e->rule || e->udp->stop_ns)
 		return LB_WHY_CHANGING;
-	if (!l->nat.known) {
-		l->nat.known = true;
-		l->nat.why = prepare_why_not(l->rule);
-	}
-	return l->nat.why ? l->nat.why : prepare_for(l, key);
+	return prepare_why_not_at(l) ?: prepare_for(e->udp, l, key);
 }
 
 uint64_t lb_udp_take_turn(struct lb_udp *u, const struct lb_rule *rule)
@@ -361,13 +380,14 @@ void lb_udp_grant_lease(const struct lb_udp_entry *e)
 	uint32_t epoch = e->udp->opts.table.meta->epoch;
 	struct lb_udp_lease *lease;
 	struct lb_source *source;
-	struct lb_addr own;
+	struct lb_addr own, now;
 
 	if (!s)
 		return;
 	source = prepare_source_of(e, &own);
 	/* A flow keeps its address when `source` or a route changes. New ones must not get it. */
-	if (!source->own.sa.sa_family && !lb_addr_equal(&source->picked, &own))
+	now = lb_udp_source_address(e->udp, e->backend, source);
+	if (!lb_addr_equal(&now, &own))
 		return;
 	lease = &source->lease;
 	if (lease->epoch != epoch || !lb_addr_equal(&lease->own, &own))
@@ -386,7 +406,7 @@ void lb_udp_revoke_lease(const struct lb_udp_entry *e)
 	struct lb_udp_stocker *s = prepare_stocker_of(e->udp, e->rule);
 	struct lb_addr own;
 
-	prepare_source_of(e, &own)->lease.epoch = 0;
+	__atomic_store_n(&prepare_source_of(e, &own)->lease.epoch, 0, __ATOMIC_RELAXED);
 	if (s)
 		s->leases_changed = true;
 }
@@ -398,10 +418,11 @@ uint32_t *lb_udp_lock_client(struct lb_udp *u, const struct lb_udp_key *key)
 	uint64_t hash;
 	uint32_t *lock;
 
-	if (!u->stockers_end)
+	/* The home may open a stock at any moment. */
+	if (u == u->home ? !u->stockers_end : !u->offload)
 		return NULL;
 	hash = lb_udp_hash(key, u->opts.table.meta->secret);
-	/* A program cannot sleep or loop for long, so the wait is short. */
+	/* Neither a program nor another shard keeps it for long. */
 	while (!(lock = lb_udp_try_lock(lb_udp_program_stocks_common(u->opts.program), hash)))
 		sched_yield();
 	return lock;

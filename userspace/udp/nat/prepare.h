@@ -5,6 +5,8 @@
  * A prepared flow does not pass OUTPUT towards its backend. So it needs a lease, as on TCP's path
  * `nat`: the daemon's own socket has just sent from that source to that backend. Conntrack would
  * not know the flow either, so no rule has a stock while conntrack is in use.
+ *
+ * Only the home has stocks (shard.h), so it gets the new clients of a rule that wants one.
  */
 #ifndef LB_UDP_NAT_PREPARE_H
 #define LB_UDP_NAT_PREPARE_H
@@ -12,6 +14,15 @@
 #include <lb/udp_stock.h>
 
 #include "udp/internal.h"
+
+/* Whether the rule of <l> should have a stock now. Any shard. */
+bool lb_udp_wants_stock(const struct lb_udp *u, struct lb_udp_listener *l);
+
+/* Any shard's thread. */
+static inline bool lb_udp_has_stocks(const struct lb_udp *u)
+{
+	return __atomic_load_n(&u->stockers_end, __ATOMIC_RELAXED);
+}
 
 /* The daemon has begun the flow <e>. Returns why the kernel has not. */
 enum lb_why lb_udp_note_begun(struct lb_udp_entry *e);

@@ -150,7 +150,8 @@ static uint64_t stock_until_ns(const struct lb_udp *u, const struct lb_udp_lease
 {
 	uint64_t until_ns = lb_loop_now_ns(u->loop) + LIFE_NS, lease_ms = u->opts.lease_ms;
 
-	if (lease->epoch != u->opts.table.meta->epoch || lease->granted_ns < u->routed_ns)
+	if (__atomic_load_n(&lease->epoch, __ATOMIC_RELAXED) != u->opts.table.meta->epoch ||
+	    lease->granted_ns < u->routed_ns)
 		return 0;
 	return lease_ms ? MIN(until_ns, lease->granted_ns + lease_ms * NS_PER_MS) : until_ns;
 }
@@ -179,14 +180,14 @@ static bool stock_fill_entry(const struct lb_udp_pick *p, struct lb_udp_entry *e
 	struct lb_udp_key *key = &f->side[LB_LEG_BACKEND].key;
 
 	*key = lb_udp_key_of(&p->backend->addr, &p->lease->own);
-	e->port = lb_udp_ports_draw(e->udp->ports, key);
+	e->port = lb_udp_ports_draw(e->udp->ports, key, lb_udp_number(e));
 	f->answers = config->udp.answers == LB_ANSWERS_ANY ? 0 : config->udp.answers;
 	f->rule = lb_hash_name(config->name);
 	f->was_prepared = 1;
 	f->side[LB_LEG_CLIENT].gate = f->side[LB_LEG_BACKEND].gate = p->lease->epoch;
 	f->side[LB_LEG_CLIENT].seen = 1;
 	f->side[LB_LEG_BACKEND].proof = LB_UDP_UNTRANSLATED;
-	return e->port && lb_udp_table_link(&e->udp->opts.table, LB_LEG_BACKEND, lb_udp_number(e));
+	return e->port;
 }
 
 static void stock_prolong(const struct lb_udp_pick *p)

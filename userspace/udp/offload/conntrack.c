@@ -17,19 +17,31 @@
 /* So long, one flow without a helper speaks for all flows of its listener. */
 #define UNHELPED_MS 1000u
 
+static uint64_t udp_conntrack_firewall_ms(const struct lb_udp_offload *o)
+{
+	return lb_count_read(&o->udp->common->firewall_ms);
+}
+
 bool lb_udp_conntrack_is_used(const struct lb_udp_offload *o)
 {
-	return lb_conntrack_is_used() || lb_loop_now_ms(o->udp->loop) - o->firewall_ms < DOUBT_MS;
+	return lb_conntrack_is_used() ||
+	       lb_loop_now_ms(o->udp->loop) < udp_conntrack_firewall_ms(o) + DOUBT_MS;
 }
 
 void lb_udp_conntrack_saw_nat(struct lb_udp_offload *o)
 {
-	o->nat_until_ms = lb_loop_now_ms(o->udp->loop) + NAT_MS;
+	__atomic_store_n(&o->udp->common->nat_until_ms, lb_loop_now_ms(o->udp->loop) + NAT_MS,
+			 __ATOMIC_RELAXED);
+}
+
+bool lb_udp_conntrack_has_seen_nat(const struct lb_udp_offload *o)
+{
+	return lb_loop_now_ms(o->udp->loop) < lb_count_read(&o->udp->common->nat_until_ms);
 }
 
 bool lb_udp_conntrack_may_share(const struct lb_udp_offload *o)
 {
-	return lb_udp_host_forwards(o->host) || lb_loop_now_ms(o->udp->loop) < o->nat_until_ms;
+	return lb_udp_host_forwards(o->host) || lb_udp_conntrack_has_seen_nat(o);
 }
 
 bool lb_udp_conntrack_is_helped(struct lb_udp_offload *o, const struct lb_udp_flow *f)
@@ -37,7 +49,8 @@ bool lb_udp_conntrack_is_helped(struct lb_udp_offload *o, const struct lb_udp_fl
 	const struct lb_udp_key *key = &f->side[LB_LEG_CLIENT].key;
 	uint32_t listener = (uint32_t)lb_hash_mix(key->own[3]) + ntohs(key->own_port);
 	struct lb_udp_help *last = &o->help[listener % LB_ARRAY_SIZE(o->help)];
-	bool known = last->listener == listener && last->asked_ms > o->firewall_ms, helped;
+	bool known = last->listener == listener && last->asked_ms > udp_conntrack_firewall_ms(o),
+	     helped;
 	uint64_t now_ms = lb_loop_now_ms(o->udp->loop);
 	struct lb_tuple tuple;
 

@@ -16,9 +16,11 @@
 #include "kernel/udp/program.h"
 #include "rule/paths.h"
 #include "udp/keep_tracked.h"
+#include "udp/lane.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/host.h"
 #include "udp/range.h"
+#include "udp/shard.h"
 
 #define TICK_MS 2u
 /*
@@ -27,8 +29,6 @@
  * would also count the time in which the daemon could not read, as under a CPU quota.
  */
 #define ORDER_TICKS 50u
-/* A gate waits so many ticks for its outbox to run empty. Then the worker empties all outboxes. */
-#define OUTBOX_TICKS 2u
 /* In this time the daemon reads all that a listener holds. */
 #define STALE_MS 1000u
 /* A larger datagram may have come in fragments, which the program does not look at. */
@@ -114,29 +114,22 @@ static void offload_set_gate(struct lb_udp_entry *e, unsigned int leg, uint32_t 
 	__atomic_store_n(&lb_udp_flow_of(e)->side[leg].gate, gate, __ATOMIC_RELEASE);
 }
 
-static void offload_set_check(struct lb_udp_entry *e, enum lb_udp_check check)
+static uint32_t offload_epoch(const struct lb_udp *u)
 {
-	__atomic_store_n(&e->check, (uint8_t)check, __ATOMIC_RELEASE);
+	return __atomic_load_n(&u->opts.table.meta->epoch, __ATOMIC_RELAXED);
 }
 
 bool lb_udp_offload_queue_check(struct lb_udp_entry *e)
 {
-	if (__atomic_load_n(&e->check, __ATOMIC_RELAXED) != LB_UDP_CHECK_WANTED)
+	if (e->check != LB_UDP_CHECK_WANTED)
 		return false;
-	offload_set_check(e, LB_UDP_CHECK_QUEUED);
+	e->check = LB_UDP_CHECK_QUEUED;
 	return true;
-}
-
-void lb_udp_offload_end_check(struct lb_udp_entry *e)
-{
-	if (lb_udp_offload_awaits_check(e))
-		lb_udp_outboxes_wait(e->udp->outboxes, e->marks[LB_LEG_CLIENT]);
-	offload_set_check(e, LB_UDP_NO_CHECK);
 }
 
 void lb_udp_offload_close_gates(struct lb_udp_entry *e)
 {
-	lb_udp_offload_end_check(e);
+	e->check = LB_UDP_NO_CHECK;
 	offload_set_gate(e, LB_LEG_CLIENT, 0);
 	offload_set_gate(e, LB_LEG_BACKEND, 0);
 }
@@ -144,8 +137,7 @@ void lb_udp_offload_close_gates(struct lb_udp_entry *e)
 /* No answer can wait in a socket before the first question has left. */
 static void offload_expect_answers(struct lb_udp_entry *e)
 {
-	offload_set_gate(e, LB_LEG_BACKEND,
-			 __atomic_load_n(&e->udp->opts.table.meta->epoch, __ATOMIC_RELAXED));
+	offload_set_gate(e, LB_LEG_BACKEND, offload_epoch(e->udp));
 }
 
 void lb_udp_offload_check(struct lb_udp_entry *const *entries, uint32_t count)
@@ -159,7 +151,7 @@ void lb_udp_offload_check(struct lb_udp_entry *const *entries, uint32_t count)
 				 is_shared ? LB_UDP_TRANSLATED : LB_UDP_UNSHARED, __ATOMIC_RELAXED);
 		if (!is_shared)
 			offload_expect_answers(entries[i]);
-		offload_set_check(entries[i], LB_UDP_NO_CHECK);
+		entries[i]->check = LB_UDP_NO_CHECK;
 	}
 }
 
@@ -186,7 +178,7 @@ void lb_udp_offload_begin(struct lb_udp_entry *e)
 	} else if (!lb_udp_conntrack_may_share(o)) {
 		f->side[LB_LEG_BACKEND].proof = LB_UDP_UNSHARED;
 	} else {
-		offload_set_check(e, LB_UDP_CHECK_WANTED);
+		e->check = LB_UDP_CHECK_WANTED;
 		return;
 	}
 	offload_expect_answers(e);
@@ -228,8 +220,8 @@ void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int leg, const struc
 	/* Most flows that await answers have ended by the next tick. */
 	o->opens_at_once |= !f->answers && !o->opening_count;
 	e->opening[leg] = true;
-	o->opening[o->opening_count++] =
-		(struct lb_udp_opening){lb_udp_state(f), o->ticks, lb_udp_number(e), leg};
+	o->opening[o->opening_count++] = (struct lb_udp_opening){
+		lb_udp_state(f), o->ticks, lb_udp_number(e), leg, offload_epoch(e->udp)};
 	offload_keep_ticking(o);
 }
 
@@ -245,26 +237,36 @@ struct offload_asked {
 	bool is_empty;
 };
 
-/* Whether the socket of <leg> has no datagram, not even one that came before the flow. */
+/* Whether the socket <fd> has no datagram, and its reader has passed on all that it has read. */
+static bool offload_is_empty(int fd, const bool *is_being_read)
+{
+	return !poll(&(struct pollfd){.fd = fd, .events = POLLIN}, 1, 0) &&
+	       !(is_being_read && __atomic_load_n(is_being_read, __ATOMIC_SEQ_CST));
+}
+
+/* Whether no datagram of <leg> is on its way, not even one that came before the flow. */
 static bool offload_is_read(struct lb_udp_entry *e, unsigned int leg, struct offload_asked *last)
 {
-	struct pollfd p = {.fd = e->port->socket.fd, .events = POLLIN};
+	const struct lb_udp_port *port = leg == LB_LEG_BACKEND ? e->port : NULL;
+	const struct lb_udp_listener *l = NULL;
+	const bool *is_being_read = NULL;
+	int fd = e->socket ? lb_udp_flow_socket_of(e)->socket.fd : -1;
 
-	if (leg == LB_LEG_CLIENT && e->socket) {
-		p.fd = lb_udp_flow_socket_of(e)->socket.fd;
-	} else if (leg == LB_LEG_CLIENT) {
+	if (leg == LB_LEG_CLIENT && !e->socket) {
 		const struct lb_addr own = lb_udp_key_own(&lb_udp_flow_of(e)->side[leg].key);
-		const struct lb_udp_listener *l = lb_udp_listener_at(e->udp, &own);
-		const struct lb_udp_port *port =
-			lb_udp_ports_find(e->udp->ports, lb_addr_port(&own));
 
-		p.fd = l ? l->socket.fd : -1;
-		if (port && lb_udp_is_by_range(l, &own))
-			p.fd = port->socket.fd;
+		l = lb_udp_listener_at(e->udp, &own);
+		if (lb_udp_is_by_range(l, &own))
+			port = lb_udp_ports_find(e->udp->ports, lb_addr_port(&own));
 	}
-	if (p.fd != last->fd)
-		*last = (struct offload_asked){p.fd, !poll(&p, 1, 0)};
-	return last->is_empty;
+	if (port || l) {
+		fd = port ? port->socket.fd : l->socket.fd;
+		is_being_read = port ? &port->is_being_read : &l->is_being_read;
+	}
+	if (fd != last->fd)
+		*last = (struct offload_asked){fd, offload_is_empty(fd, is_being_read)};
+	return last->is_empty &&
+	       (leg == LB_LEG_CLIENT ? !lb_udp_lane_is_used(e) : lb_udp_inbox_is_empty(e->udp));
 }
 
 /* Returns false if the gate has to wait longer. */
@@ -273,16 +275,10 @@ static bool offload_try_gate(struct lb_udp_entry *e, const struct lb_udp_opening
 {
 	__u32 *gate = &lb_udp_flow_of(e)->side[w->leg].gate;
 	uint32_t was = __atomic_load_n(gate, __ATOMIC_RELAXED);
-	uint32_t epoch = e->udp->opts.table.meta->epoch;
+	uint32_t epoch = offload_epoch(e->udp);
 
-	if (!e->rule || was == epoch || offload_why_not(e))
+	if (!e->rule || was == epoch || w->epoch != epoch || offload_why_not(e))
 		return true;
-	/* The program would overtake the datagram, and conntrack may not know it yet. */
-	if (lb_udp_outboxes_hold(e->udp->outboxes, e->marks[w->leg]) ||
-	    lb_udp_offload_awaits_check(e)) {
-		e->udp->offload->wants_flush |= e->udp->offload->ticks - w->since >= OUTBOX_TICKS;
-		return false;
-	}
 	if (!lb_udp_conntrack_prove(e, w->leg)) {
 		lb_udp_offload_close_gates(e);
 		return true;
@@ -295,8 +291,7 @@ static bool offload_try_gate(struct lb_udp_entry *e, const struct lb_udp_opening
 	       __sync_bool_compare_and_swap(gate, was, epoch);
 }
 
-/* With <open> false, the gates stay closed until their next datagram. */
-static void offload_try_gates(struct lb_udp_offload *o, bool open)
+static void offload_try_gates(struct lb_udp_offload *o)
 {
 	struct offload_asked last = {-1, false};
 	uint32_t kept = 0;
@@ -304,9 +299,10 @@ static void offload_try_gates(struct lb_udp_offload *o, bool open)
 	for (const struct lb_udp_opening *w = o->opening; w < o->opening + o->opening_count; w++) {
 		struct lb_udp_entry *e = &o->udp->entries[w->entry];
 
-		if ((lb_udp_state(lb_udp_flow_of(e)) ^ w->state) >= LB_UDP_GENERATION)
+		if (lb_udp_keeper(o->udp, w->entry) != o->udp ||
+		    (lb_udp_state(lb_udp_flow_of(e)) ^ w->state) >= LB_UDP_GENERATION)
 			continue;
-		if (!open || !e->opening[w->leg] || offload_try_gate(e, w, &last))
+		if (!e->opening[w->leg] || offload_try_gate(e, w, &last))
 			e->opening[w->leg] = false;
 		else
 			o->opening[kept++] = *w;
@@ -315,22 +311,10 @@ static void offload_try_gates(struct lb_udp_offload *o, bool open)
 	o->opens_at_once = false;
 }
 
-static void offload_after_sending(struct lb_udp *u)
+void lb_udp_offload_after_sending(struct lb_udp *u)
 {
 	if (!u->paused && u->offload && u->offload->opens_at_once)
-		offload_try_gates(u->offload, true);
-}
-
-void lb_udp_offload_pass_on(struct lb_udp *u)
-{
-	lb_udp_io_pass_on(u->io);
-	offload_after_sending(u);
-}
-
-void lb_udp_offload_flush(struct lb_udp *u)
-{
-	lb_udp_io_flush(u->io);
-	offload_after_sending(u);
+		offload_try_gates(u->offload);
 }
 
 void lb_udp_offload_follow_rule(struct lb_udp_entry *e)
@@ -372,7 +356,6 @@ void lb_udp_offload_visit(struct lb_udp_entry *e)
  */
 static void offload_next_epoch(struct lb_udp_offload *o)
 {
-	offload_try_gates(o, false);
 	lb_udp_table_next_epoch(&o->udp->opts.table);
 }
 
@@ -381,18 +364,23 @@ static void offload_on_stale(struct lb_timer *t)
 	offload_next_epoch(lb_container_of(t, struct lb_udp_offload, stale));
 }
 
-/* A datagram that waits in a listener has passed the old rules, and will open a gate again. */
-static void offload_follow_firewall(struct lb_udp_offload *o)
+static bool offload_has_waiting(const struct lb_udp *u)
 {
-	lb_list_for_each (node, &o->udp->listeners) {
+	lb_list_for_each (node, &u->common->listeners) {
 		const struct lb_udp_listener *l =
 			lb_container_of(node, struct lb_udp_listener, node);
 
-		if (poll(&(struct pollfd){.fd = l->socket.fd, .events = POLLIN}, 1, 0)) {
-			lb_timer_start(o->udp->loop, &o->stale, STALE_MS);
-			break;
-		}
+		if (!offload_is_empty(l->socket.fd, &l->is_being_read))
+			return true;
 	}
+	return lb_udp_lanes_are_used(u);
+}
+
+/* A datagram in a listener or an inbox has passed the old rules, and will open a gate again. */
+static void offload_follow_firewall(struct lb_udp_offload *o)
+{
+	if (offload_has_waiting(o->udp))
+		lb_timer_start(o->udp->loop, &o->stale, STALE_MS);
 	offload_next_epoch(o);
 }
 
@@ -404,57 +392,78 @@ static void offload_on_change(struct lb_host_subscriber *s, unsigned int subject
 		o->udp->routed_ns = lb_loop_now_ns(o->udp->loop);
 	if (!(subjects & LB_CHANGE_FIREWALL))
 		return;
-	o->firewall_ms = lb_loop_now_ms(o->udp->loop);
+	__atomic_store_n(&o->udp->common->firewall_ms, lb_loop_now_ms(o->udp->loop),
+			 __ATOMIC_RELAXED);
 	offload_follow_firewall(o);
 }
 
 /* --- the ring --------------------------------------------------------------------------------- */
 
-/* Entries from the ring. They are ended together, so that their cache misses overlap. */
+/* The entries from the ring that one shard keeps. Their cache misses overlap. */
 struct offload_answered {
 	struct lb_udp *udp;
 	uint32_t count;
-	struct lb_udp_entry *entries[16];
+	uint32_t entries[LB_RECORDS_SLICE];
 };
 
-static void offload_end_answered(struct offload_answered *a)
+static void offload_end_answered(struct lb_udp *u, uint32_t entry)
 {
-	for (uint32_t i = 0; i < a->count; i++)
-		lb_udp_table_prefetch(&a->udp->opts.table, LB_LEG_CLIENT,
-				      &lb_udp_flow_of(a->entries[i])->side[LB_LEG_CLIENT].key);
-	for (uint32_t i = 0; i < a->count; i++) {
-		struct lb_udp_entry *e = a->entries[i];
+	struct lb_udp_entry *e = &u->entries[entry];
 
-		if (e->pick)
-			lb_udp_collect(a->udp);
-		/* A visit may have come first, and the entry may have another flow by now. */
-		if (e->rule && lb_udp_stage_of(lb_udp_state(lb_udp_flow_of(e))) == LB_UDP_ANSWERED)
-			lb_udp_end(e, LB_REASON_DONE, 0);
-	}
-	a->count = 0;
+	/* A visit may have come first, and the entry may have another flow by now. */
+	if (lb_udp_keeper(u, entry) != u)
+		return;
+	if (e->pick)
+		lb_udp_collect(u);
+	if (lb_udp_keeper(u, entry) == u && e->rule &&
+	    lb_udp_stage_of(lb_udp_state(lb_udp_flow_of(e))) == LB_UDP_ANSWERED)
+		lb_udp_end(e, LB_REASON_DONE, 0);
 }
 
+static bool offload_on_letter(struct lb_udp *u, struct lb_udp_letter *l)
+{
+	offload_end_answered(u, l->entry);
+	return true;
+}
+
+/* If a letter cannot be posted, the flow's next visit ends it. */
 static void offload_on_answered(void *arg, uint32_t entry)
 {
 	struct offload_answered *a = arg;
 	const struct lb_udp_table *t = &a->udp->opts.table;
+	struct lb_udp *keeper = entry < t->meta->entries ? lb_udp_keeper(a->udp, entry) : NULL;
 
-	if (entry >= t->meta->used)
-		return;
-	__builtin_prefetch(&t->flows[entry], 1);
-	__builtin_prefetch(&t->flows[entry].side[LB_LEG_BACKEND], 1);
-	__builtin_prefetch(&t->flows[entry].side[LB_LEG_BACKEND].bytes, 1);
-	a->entries[a->count++] = &a->udp->entries[entry];
-	if (a->count == LB_ARRAY_SIZE(a->entries))
-		offload_end_answered(a);
+	if (keeper == a->udp) {
+		__builtin_prefetch(&t->flows[entry], 1);
+		__builtin_prefetch(&t->flows[entry].side[LB_LEG_BACKEND], 1);
+		__builtin_prefetch(&t->flows[entry].side[LB_LEG_BACKEND].bytes, 1);
+		a->entries[a->count++] = entry;
+	} else if (keeper) {
+		(void)lb_udp_post(a->udp, keeper,
+				  &(struct lb_udp_letter){.fn = offload_on_letter, .entry = entry});
+	}
+}
+
+static uint32_t offload_read_ring(struct lb_udp_offload *o, struct offload_answered *a)
+{
+	LB_UDP_LOCKED(&o->udp->common->ring_lock);
+
+	a->udp = o->udp;
+	a->count = 0;
+	return lb_udp_program_consume(o->program, offload_on_answered, a);
 }
 
 static bool offload_consume(struct lb_udp_offload *o)
 {
-	struct offload_answered a = {.udp = o->udp};
-	uint32_t count = lb_udp_program_consume(o->program, offload_on_answered, &a);
+	const struct lb_udp_table *t = &o->udp->opts.table;
+	struct offload_answered a;
+	uint32_t count = offload_read_ring(o, &a);
 
-	offload_end_answered(&a);
+	for (uint32_t i = 0; i < a.count; i++)
+		lb_udp_table_prefetch(t, LB_LEG_CLIENT,
+				      &t->flows[a.entries[i]].side[LB_LEG_CLIENT].key);
+	for (uint32_t i = 0; i < a.count; i++)
+		offload_end_answered(o->udp, a.entries[i]);
 	/* The watch is edge-triggered. This gives it another edge while the ring has records. */
 	if (count == LB_RECORDS_SLICE && o->ring.fn)
 		(void)lb_watch_modify(o->udp->loop, &o->ring, EPOLLIN | EPOLLET);
@@ -492,10 +501,7 @@ static void offload_on_tick(struct lb_timer *t)
 	o->is_busy = false;
 	lb_udp_offload_collect(o->udp);
 	o->opens_at_once = true;
-	if (o->wants_flush)
-		lb_udp_io_flush(o->udp->io);
-	o->wants_flush = false;
-	lb_udp_offload_pass_on(o->udp);
+	lb_udp_flush(o->udp);
 }
 
 /* --- start and end ---------------------------------------------------------------------------- */
@@ -515,7 +521,10 @@ int lb_udp_offload_new(struct lb_udp *u)
 	o->changes.fn = offload_on_change;
 	lb_timer_init(&o->tick, offload_on_tick);
 	lb_timer_init(&o->stale, offload_on_stale);
-	return lb_udp_host_new(&o->host, o->program);
+	if (u == u->home)
+		return lb_udp_host_new(&o->host, o->program);
+	o->host = u->home->offload->host;
+	return 0;
 }
 
 int lb_udp_follow_host(struct lb_udp *u)
@@ -553,13 +562,18 @@ void lb_udp_offload_start(struct lb_udp *u)
 	o->was_unwatched = false;
 	if (!err)
 		err = lb_udp_program_start(o->program);
-	offload_keep_ticking(o);
+	/* No tick has run during the pause. */
+	lb_udp_for_each_shard (s, u)
+		if (s == u || s->offload->opening_count)
+			offload_keep_ticking(s->offload);
 	if (!err)
 		return;
 	lb_warn("udp: graft is not in service (load): %s", strerror(-err));
 	offload_next_epoch(o);
-	lb_udp_offload_free(u);
-	__atomic_store_n(&u->opts.why, LB_WHY_LOAD, __ATOMIC_RELAXED);
+	lb_udp_for_each_shard (s, u) {
+		lb_udp_offload_free(s);
+		__atomic_store_n(&s->opts.why, LB_WHY_LOAD, __ATOMIC_RELAXED);
+	}
 }
 
 void lb_udp_offload_stop(struct lb_udp *u)
@@ -580,6 +594,7 @@ void lb_udp_offload_free(struct lb_udp *u)
 	if (!u->offload)
 		return;
 	lb_udp_offload_stop(u);
-	lb_udp_host_free(&u->offload->host);
+	if (u == u->home)
+		lb_udp_host_free(&u->offload->host);
 	free(LB_TAKE_PTR(u->offload));
 }

@@ -74,10 +74,13 @@ bool lb_udp_table_has_port(const struct lb_udp_table *t, const struct lb_udp_key
 	const uint32_t *slots = table_slots(t, 1, key, &tag);
 
 	/* Only the daemon links leg 1. */
-	for (uint32_t i = 0; i < LB_UDP_SLOTS; i++)
-		if (lb_udp_slot_has(slots[i], tag) && (slots[i] ^ tag) < t->meta->entries &&
-		    lb_udp_key_equal(&t->flows[slots[i] ^ tag].side[1].key, key))
+	for (uint32_t i = 0; i < LB_UDP_SLOTS; i++) {
+		uint32_t slot = __atomic_load_n(&slots[i], __ATOMIC_ACQUIRE), entry = slot ^ tag;
+
+		if (lb_udp_slot_has(slot, tag) && entry < t->meta->entries &&
+		    lb_udp_key_equal(&t->flows[entry].side[1].key, key))
 			return true;
+	}
 	return false;
 }
 

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * The daemon's access to the table of lb/udp.h: its index, and the states of its entries. The
- * memory may be shared with the kernel's program. One thread at a time.
+ * memory may be shared with the kernel's program. Any thread may search the index, and change the
+ * entries that it keeps.
  */
 #ifndef LB_UDP_TABLE_TABLE_H
 #define LB_UDP_TABLE_TABLE_H
