@@ -216,7 +216,7 @@ static inline struct ends open_flow(struct daemon *d)
 	fd = accept4(front, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
 	assert_true(fd >= 0);
 	addr = address_of(e.client);
-	lb_session_new(&d->env, &d->rule, fd, &addr);
+	lb_session_new(&d->env, &d->rule, fd, &addr, false);
 	run(d, is_carrying);
 	e.server = nonblocking(accept4(back, NULL, NULL, SOCK_CLOEXEC));
 	assert_true(e.server >= 0);
