@@ -295,8 +295,7 @@ static struct lb_udp_listener *forward_listener_for(struct lb_udp *u, struct lb_
 	return l;
 }
 
-static void forward_to_keeper(struct lb_udp *u, uint32_t entry, const struct lb_udp_message *m,
-			      bool at_once);
+static void forward_to_keeper(struct lb_udp *u, uint32_t entry, const struct lb_udp_message *m);
 
 /* Returns the entry that <m> answers. A listener gets these at the ports that it has taken over. */
 static uint32_t forward_find_answered(struct lb_udp *u, const struct lb_udp_message *m)
@@ -322,7 +321,7 @@ static void forward_sort(struct lb_udp_listener *l, const struct lb_udp_message 
 
 	*ret = q;
 	if (entry != LB_UDP_NO_ENTRY) {
-		forward_to_keeper(u, entry, m, at_once);
+		forward_to_keeper(u, entry, m);
 		return;
 	}
 	q.listener = forward_listener_for(u, l, m);
@@ -473,16 +472,15 @@ static bool forward_on_answer(struct lb_udp *u, struct lb_udp_letter *l)
 	return true;
 }
 
-/* <m> is an answer for <entry>. Without <at_once>, even <u> itself gets it as a letter. */
-static void forward_to_keeper(struct lb_udp *u, uint32_t entry, const struct lb_udp_message *m,
-			      bool at_once)
+/* <m> is an answer for <entry>. It must not overtake one that another shard has read. */
+static void forward_to_keeper(struct lb_udp *u, uint32_t entry, const struct lb_udp_message *m)
 {
-	const struct lb_udp_letter l = {.fn = forward_on_answer, .message = *m};
+	const struct lb_udp_letter l = {.fn = forward_on_answer, .message = *m, .entry = entry};
 	struct lb_udp *keeper = lb_udp_keeper(u, entry);
 
-	if (keeper == u && at_once)
+	if (keeper == u && !lb_udp_inboxes_have_answers(u, entry))
 		forward_answer(lb_udp_kept(u, entry), m);
-	else if (!keeper || !lb_udp_post(u, keeper, &l))
+	else if (!keeper || !lb_udp_post_answer(u, keeper, &l))
 		forward_drop(u, keeper ? LB_UDP_DROP_OVERFLOW : LB_UDP_DROP_NO_FLOW, m);
 }
 
@@ -528,7 +526,7 @@ void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events)
 		while (!u->opts.table.flows[entry].answers && i < count &&
 		       lb_udp_io_join(m, &batch[i]))
 			i++;
-		forward_to_keeper(u, entry, m, true);
+		forward_to_keeper(u, entry, m);
 	}
 	if (count && !port->behind)
 		__atomic_store_n(&port->emptied_ns, lb_loop_now_ns(u->loop), __ATOMIC_SEQ_CST);
@@ -550,18 +548,19 @@ bool lb_udp_catch_up(struct lb_udp_entry *e)
 {
 	uint64_t until_ns = lb_udp_flow_of(e)->rest_until_ns;
 	struct lb_udp_port *port = e->port;
+	uint32_t entry = lb_udp_number(e);
 	struct lb_udp *u = e->udp;
 
 	if (!port)
 		return true;
 	if (lb_udp_port_reader(port) != u)
-		return forward_is_posted(port, until_ns) && lb_udp_inbox_run(u);
+		return forward_is_posted(port, until_ns) && !lb_udp_inboxes_have_answers(u, entry);
 	/* Otherwise this iteration has just emptied the socket, or found it empty. */
 	if (lb_loop_now_ns(u->loop) > until_ns + PUNCTUAL_NS || lb_loop_load(u->loop) >= BUSY_LOAD)
 		port->behind = true;
 	for (uint32_t i = 0; i < CATCH_UP_BATCHES && port->behind; i++)
 		lb_udp_on_port(u, port, EPOLLIN);
-	return lb_udp_inbox_run(u);
+	return !lb_udp_inboxes_have_answers(u, entry);
 }
 
 /* --- parcels ---------------------------------------------------------------------------------- */

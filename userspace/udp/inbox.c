@@ -4,6 +4,7 @@
 
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "udp/shard.h"
 
@@ -11,49 +12,90 @@
 #define LETTER_WEIGHT 1024u
 /* A few milliseconds of work. */
 #define FULL_WEIGHT (512u << 10)
-/* Answers are read even then, but an inbox holds no more than two sockets would. */
+/* A queue holds no more than two sockets would. */
 #define OVERFULL_WEIGHT (16u << 20)
+/* Its second half is only for flows that have less than this in it. */
+#define MODEST_WEIGHT (16u << 10)
+/* The answers of one iteration: at least so many, and so many for each of its events. */
+#define SLICE_LEAST     128u
+#define SLICE_PER_EVENT 4u
 #define RETRY_MS        1u
 
 _Static_assert(LB_UDP_SHARDS_MAX <= 32, "<to_wake> has a bit for each shard");
 
-static uint64_t inbox_weight(const struct lb_udp *u)
+static uint64_t inbox_weight(const struct lb_udp_queue *q)
 {
-	return __atomic_load_n(&u->inbox.weight, __ATOMIC_SEQ_CST);
+	return __atomic_load_n(&q->weight, __ATOMIC_SEQ_CST);
+}
+
+static uint32_t inbox_weight_of(const struct lb_udp_letter *l)
+{
+	return LETTER_WEIGHT + l->message.bytes;
 }
 
 bool lb_udp_inbox_is_empty(const struct lb_udp *u)
 {
-	return !inbox_weight(u);
+	return !inbox_weight(&u->inbox.questions) && !inbox_weight(&u->inbox.answers);
+}
+
+bool lb_udp_inboxes_have_answers(const struct lb_udp *u, uint32_t entry)
+{
+	return __atomic_load_n(&u->common->answers_weights[entry], __ATOMIC_SEQ_CST);
 }
 
 bool lb_udp_inboxes_are_full(const struct lb_udp *u)
 {
 	lb_udp_for_each_shard (s, u)
-		if (inbox_weight(s) >= FULL_WEIGHT)
+		if (inbox_weight(&s->inbox.questions) >= FULL_WEIGHT)
 			return true;
 	return false;
 }
 
-bool lb_udp_post(struct lb_udp *from, struct lb_udp *to, const struct lb_udp_letter *l)
+static struct lb_udp_letter *inbox_copy(const struct lb_udp_letter *l)
 {
-	struct lb_udp_inbox *in = &to->inbox;
-	struct lb_udp_letter *copy =
-		inbox_weight(to) < OVERFULL_WEIGHT ? malloc(sizeof(*l) + l->message.bytes) : NULL;
+	struct lb_udp_letter *copy = malloc(sizeof(*l) + l->message.bytes);
 
 	if (!copy)
-		return false;
+		return NULL;
 	*copy = *l;
 	if (l->message.data)
 		copy->message.data = memcpy(copy + 1, l->message.data, l->message.bytes);
-	__atomic_fetch_add(&in->weight, LETTER_WEIGHT + l->message.bytes, __ATOMIC_SEQ_CST);
-	copy->next = __atomic_load_n(&in->posted, __ATOMIC_RELAXED);
-	while (!__atomic_compare_exchange_n(&in->posted, &copy->next, copy, true, __ATOMIC_SEQ_CST,
+	return copy;
+}
+
+static bool inbox_post(struct lb_udp *from, struct lb_udp *to, struct lb_udp_queue *q,
+		       const struct lb_udp_letter *l)
+{
+	struct lb_udp_letter *copy = inbox_weight(q) < OVERFULL_WEIGHT ? inbox_copy(l) : NULL;
+
+	if (!copy)
+		return false;
+	__atomic_fetch_add(&q->weight, inbox_weight_of(l), __ATOMIC_SEQ_CST);
+	copy->next = __atomic_load_n(&q->posted, __ATOMIC_RELAXED);
+	while (!__atomic_compare_exchange_n(&q->posted, &copy->next, copy, true, __ATOMIC_SEQ_CST,
 					    __ATOMIC_RELAXED))
 		continue;
 	from->inbox.to_wake |= 1u << to->index;
 	lb_udp_flush_soon(from);
 	return true;
+}
+
+bool lb_udp_post(struct lb_udp *from, struct lb_udp *to, const struct lb_udp_letter *l)
+{
+	return inbox_post(from, to, &to->inbox.questions, l);
+}
+
+bool lb_udp_post_answer(struct lb_udp *from, struct lb_udp *to, const struct lb_udp_letter *l)
+{
+	uint32_t *of_flow = &from->common->answers_weights[l->entry];
+	bool is_modest =
+		__atomic_fetch_add(of_flow, inbox_weight_of(l), __ATOMIC_SEQ_CST) < MODEST_WEIGHT;
+	struct lb_udp_queue *q = &to->inbox.answers;
+
+	if ((is_modest || inbox_weight(q) < OVERFULL_WEIGHT / 2) && inbox_post(from, to, q, l))
+		return true;
+	__atomic_fetch_sub(of_flow, inbox_weight_of(l), __ATOMIC_SEQ_CST);
+	return false;
 }
 
 static void inbox_on_wake(void *arg)
@@ -62,6 +104,8 @@ static void inbox_on_wake(void *arg)
 
 	__atomic_store_n(&u->inbox.is_woken, false, __ATOMIC_SEQ_CST);
 	(void)lb_udp_inbox_run(u);
+	if (!u->inbox.next_slice.queued)
+		lb_udp_inbox_run_answers(u);
 }
 
 static bool inbox_wake(struct lb_udp *to)
@@ -95,9 +139,9 @@ void lb_udp_wake_others(struct lb_udp *u)
 }
 
 /* Returns the letters that were posted, oldest first. */
-static struct lb_udp_letter *inbox_take(struct lb_udp_inbox *in)
+static struct lb_udp_letter *inbox_take(struct lb_udp_queue *q)
 {
-	struct lb_udp_letter *newest = __atomic_exchange_n(&in->posted, NULL, __ATOMIC_SEQ_CST);
+	struct lb_udp_letter *newest = __atomic_exchange_n(&q->posted, NULL, __ATOMIC_SEQ_CST);
 	struct lb_udp_letter *oldest = NULL;
 
 	while (newest) {
@@ -110,36 +154,63 @@ static struct lb_udp_letter *inbox_take(struct lb_udp_inbox *in)
 	return oldest;
 }
 
-static bool inbox_handle_taken(struct lb_udp *u)
+/* Handles up to <most> of the letters that were taken from <q>. Returns their number. */
+static uint32_t inbox_handle_taken(struct lb_udp *u, struct lb_udp_queue *q, uint32_t most)
 {
 	struct lb_udp_inbox *in = &u->inbox;
 	uint64_t weight = 0;
+	uint32_t count = 0;
 
-	while (in->taken && in->taken->fn(u, in->taken)) {
-		struct lb_udp_letter *l = in->taken;
+	for (; count < most && q->taken && q->taken->fn(u, q->taken); count++) {
+		struct lb_udp_letter *l = q->taken;
 
-		weight += LETTER_WEIGHT + l->message.bytes;
-		in->taken = l->next;
+		weight += inbox_weight_of(l);
+		if (q == &in->answers)
+			__atomic_fetch_sub(&u->common->answers_weights[l->entry],
+					   inbox_weight_of(l), __ATOMIC_SEQ_CST);
+		q->taken = l->next;
 		l->next = in->handled;
 		in->handled = l;
 	}
-	if (weight) {
-		__atomic_fetch_sub(&in->weight, weight, __ATOMIC_SEQ_CST);
+	if (count) {
+		__atomic_fetch_sub(&q->weight, weight, __ATOMIC_SEQ_CST);
 		lb_udp_flush_soon(u);
 	}
-	if (in->taken)
-		inbox_retry_soon(u);
-	return !in->taken;
+	return count;
+}
+
+/* Handles up to <most> of the letters that <q> has now. Returns whether those were all. */
+static bool inbox_handle(struct lb_udp *u, struct lb_udp_queue *q, uint32_t most)
+{
+	if (!inbox_weight(q))
+		return true;
+	most -= inbox_handle_taken(u, q, most);
+	if (q->taken)
+		return false;
+	q->taken = inbox_take(q);
+	(void)inbox_handle_taken(u, q, most);
+	return !q->taken;
 }
 
 bool lb_udp_inbox_run(struct lb_udp *u)
 {
-	if (lb_udp_inbox_is_empty(u))
+	if (inbox_handle(u, &u->inbox.questions, UINT32_MAX))
 		return true;
-	if (!inbox_handle_taken(u))
-		return false;
-	u->inbox.taken = inbox_take(&u->inbox);
-	return inbox_handle_taken(u);
+	inbox_retry_soon(u);
+	return false;
+}
+
+static void inbox_on_next_slice(struct lb_task *t)
+{
+	lb_udp_inbox_run_answers(lb_container_of(t, struct lb_udp, inbox.next_slice));
+}
+
+void lb_udp_inbox_run_answers(struct lb_udp *u)
+{
+	uint32_t most = MAX(SLICE_LEAST, SLICE_PER_EVENT * lb_loop_load(u->loop));
+
+	if (!inbox_handle(u, &u->inbox.answers, most))
+		lb_loop_again(u->loop, &u->inbox.next_slice, inbox_on_next_slice);
 }
 
 static void inbox_on_retry(struct lb_timer *t)
@@ -173,6 +244,8 @@ void lb_udp_inbox_init(struct lb_udp *u)
 void lb_udp_inbox_fini(struct lb_udp *u)
 {
 	inbox_free_all(&u->inbox.handled);
-	inbox_free_all(&u->inbox.taken);
-	inbox_free_all(&u->inbox.posted);
+	inbox_free_all(&u->inbox.questions.taken);
+	inbox_free_all(&u->inbox.questions.posted);
+	inbox_free_all(&u->inbox.answers.taken);
+	inbox_free_all(&u->inbox.answers.posted);
 }

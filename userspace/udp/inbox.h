@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * What one shard has for another: mostly datagrams that it has read for the other's flows. Each
- * shard handles the *letters* in its inbox in the order in which they were posted.
+ * inbox has two queues, and each keeps its *letters* in the order in which they were posted.
+ *
+ * Questions can wait in their listeners, so their queue stays short. Nothing slows a backend down.
+ * So answers have their own queue, which is handled in slices and drops what a flood brings.
  */
 #ifndef LB_UDP_INBOX_H
 #define LB_UDP_INBOX_H
@@ -27,25 +30,31 @@ struct lb_udp_letter {
 	/* Runs in the shard that gets the letter. False: it must wait, as must all later ones. */
 	bool (*fn)(struct lb_udp *u, struct lb_udp_letter *l);
 	struct lb_udp_message message; /* its payload is valid until the shard's next flush */
+	uint32_t entry;
 	union {
 		struct lb_udp_question question;
 		struct lb_udp_error report;
 		struct lb_udp_listener *listener;
-		uint32_t entry;
 	};
 };
 
-struct lb_udp_inbox {
-	struct lb_udp_letter *taken;   /* they come before <posted>; oldest first */
-	struct lb_udp_letter *handled; /* their payloads may be queued */
-	struct lb_timer retry;
-	uint32_t to_wake; /* a bit for each shard that has letters from this one */
-	/* Other threads write these members. All are atomic. */
+struct lb_udp_queue {
+	struct lb_udp_letter *taken; /* they come before <posted>; oldest first */
+	/* Other threads write these members. Both are atomic. */
 	char apart[64];
 	struct lb_udp_letter *posted; /* newest first */
 	uint64_t weight;              /* of the letters that are not handled yet */
-	bool is_woken;
 	char apart_too[64];
+};
+
+struct lb_udp_inbox {
+	struct lb_udp_letter *handled; /* their payloads may be queued */
+	struct lb_timer retry;
+	struct lb_task next_slice;
+	uint32_t to_wake;              /* a bit for each shard that has letters from this one */
+	struct lb_udp_queue questions; /* and the letters without a datagram */
+	bool is_woken;                 /* atomic */
+	struct lb_udp_queue answers;   /* and ICMP errors */
 };
 
 void lb_udp_inbox_init(struct lb_udp *u);
@@ -57,14 +66,19 @@ void lb_udp_inbox_fini(struct lb_udp *u);
  * is no memory, or the inbox is overfull.
  */
 bool lb_udp_post(struct lb_udp *from, struct lb_udp *to, const struct lb_udp_letter *l);
+/* The same for what has come from the backend of l->entry. False also if that flow floods <to>. */
+bool lb_udp_post_answer(struct lb_udp *from, struct lb_udp *to, const struct lb_udp_letter *l);
 void lb_udp_wake_others(struct lb_udp *u);
-/* Handles the letters that have come. False: some have to wait. No handler may call this. */
+/* Handles all letters but the answers. False: some have to wait. No handler may call this. */
 bool lb_udp_inbox_run(struct lb_udp *u);
+/* Handles a slice of the answers, and leaves the others to the next event-loop iterations. */
+void lb_udp_inbox_run_answers(struct lb_udp *u);
 /* Frees the letters that are handled. Nothing may be queued for sending. */
 void lb_udp_inbox_tidy(struct lb_udp *u);
 
-/* These two are for any shard's thread. */
 bool lb_udp_inbox_is_empty(const struct lb_udp *u);
+/* Whether any inbox has answers for <entry>. */
+bool lb_udp_inboxes_have_answers(const struct lb_udp *u, uint32_t entry);
 /* Whether any shard is so far behind that further questions should wait in their sockets. */
 bool lb_udp_inboxes_are_full(const struct lb_udp *u);
 

@@ -178,6 +178,7 @@ struct lb_udp_common {
 	struct lb_udp *shards[LB_UDP_SHARDS_MAX + 1]; /* up to a NULL; the home comes last */
 	struct lb_udp_entry *entries;
 	uint8_t *keepers;           /* atomic; by entry: 1 + the index of its keeper, or 0 */
+	uint32_t *answers_weights;  /* atomic; by entry: of its answers in the inboxes */
 	struct lb_udp_lanes *lanes; /* NULL: there is only one shard */
 	struct lb_udp_ranges *ranges;
 	struct lb_select_observer observer;

@@ -236,10 +236,11 @@ void lb_udp_read_errors(struct lb_udp *u, struct lb_udp_port *port)
 		l.message = l.report.quoted;
 		l.message.own_port = port->number;
 		key = retry_key_of(&l.message);
-		keeper = lb_udp_keeper(u, lb_udp_entry_at_socket(u, &key));
+		l.entry = lb_udp_entry_at_socket(u, &key);
+		keeper = lb_udp_keeper(u, l.entry);
 		if (keeper == u)
 			(void)retry_on_report(u, &l);
 		else if (keeper)
-			(void)lb_udp_post(u, keeper, &l);
+			(void)lb_udp_post_answer(u, keeper, &l);
 	}
 }

@@ -63,6 +63,7 @@ static void udp_free_common(struct lb_udp_common **pc)
 	for (uint32_t i = 0; c->shards[i]; i++)
 		udp_free_shard(c->shards[i]);
 	lb_udp_lanes_free(c);
+	free(c->answers_weights);
 	free(c->keepers);
 	free(c->entries);
 	free(c);
@@ -119,7 +120,8 @@ int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 	/* calloc() does not touch the pages of unused entries, so those cost no memory. */
 	c->entries = calloc(meta->entries, sizeof(*c->entries));
 	c->keepers = calloc(meta->entries, sizeof(*c->keepers));
-	if (!c->entries || !c->keepers)
+	c->answers_weights = calloc(meta->entries, sizeof(*c->answers_weights));
+	if (!c->entries || !c->keepers || !c->answers_weights)
 		return -ENOMEM;
 	err = -pthread_barrier_init(&c->barrier, NULL, count) ?: udp_make_shards(c, opts, count);
 	if (err)
@@ -146,6 +148,7 @@ static void udp_leave_loop(struct lb_udp *u)
 	lb_udp_tracked_flush(u);
 	lb_udp_ports_close_all(u->ports);
 	lb_loop_again_cancel(u->loop, &u->flush);
+	lb_loop_again_cancel(u->loop, &u->inbox.next_slice);
 	lb_loop_again_cancel(u->loop, &u->sweep.task);
 	lb_timer_stop(u->loop, &u->drain);
 	lb_timer_stop(u->loop, &u->inbox.retry);

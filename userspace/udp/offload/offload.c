@@ -265,8 +265,10 @@ static bool offload_is_read(struct lb_udp_entry *e, unsigned int leg, struct off
 	}
 	if (fd != last->fd)
 		*last = (struct offload_asked){fd, offload_is_empty(fd, is_being_read)};
-	return last->is_empty &&
-	       (leg == LB_LEG_CLIENT ? !lb_udp_lane_is_used(e) : lb_udp_inbox_is_empty(e->udp));
+	if (!last->is_empty)
+		return false;
+	return leg == LB_LEG_CLIENT ? !lb_udp_lane_is_used(e)
+				    : !lb_udp_inboxes_have_answers(e->udp, lb_udp_number(e));
 }
 
 /* Returns false if the gate has to wait longer. */
