@@ -235,10 +235,9 @@ struct lb_udp_port *lb_udp_evict_for_port(struct lb_udp *u, struct lb_udp_key *k
 	return NULL;
 }
 
-static bool evict_on_letter(struct lb_udp *u, struct lb_udp_letter *l)
+static void evict_on_letter(struct lb_udp *u, struct lb_udp_letter *l)
 {
 	lb_udp_ports_trim_soon(u->ports);
-	return true;
 }
 
 static void evict_close_port(struct lb_udp *u, uint16_t number)

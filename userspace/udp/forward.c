@@ -113,17 +113,30 @@ static struct lb_udp_key forward_key_of(const struct lb_udp_message *m)
 	return key;
 }
 
-static bool forward_on_question(struct lb_udp *u, struct lb_udp_letter *l);
+static void forward_on_question(struct lb_udp *u, struct lb_udp_letter *l);
+
+static void forward_lose_question(struct lb_udp *u, const struct lb_udp_letter *l)
+{
+	lb_udp_lane_leave(u, l->question.lane);
+	forward_drop(u, LB_UDP_DROP_OVERFLOW, &l->message);
+}
 
 static void forward_post_question(struct lb_udp *u, struct lb_udp *to,
 				  const struct lb_udp_question *q, const struct lb_udp_message *m)
 {
 	const struct lb_udp_letter l = {.fn = forward_on_question, .message = *m, .question = *q};
 
-	if (to && lb_udp_post(u, to, &l))
-		return;
-	lb_udp_lane_leave(u, q->lane);
-	forward_drop(u, LB_UDP_DROP_OVERFLOW, m);
+	if (!to || !lb_udp_post(u, to, &l))
+		forward_lose_question(u, &l);
+}
+
+static void forward_set_aside(struct lb_udp *u, const struct lb_udp_question *q,
+			      const struct lb_udp_message *m)
+{
+	const struct lb_udp_letter l = {.fn = forward_on_question, .message = *m, .question = *q};
+
+	if (!lb_udp_set_aside(u, q->listener->rule, &l))
+		forward_lose_question(u, &l);
 }
 
 /* Gives <m> to its client's flow. Returns NULL, or another shard that has to do so. */
@@ -183,20 +196,22 @@ static struct lb_udp *forward_or_pass(struct lb_udp *u, struct lb_udp_question *
 static void forward_question(struct lb_udp *u, struct lb_udp_question *q,
 			     const struct lb_udp_message *m)
 {
-	struct lb_udp *to = lb_udp_lane_next(q->lane, u) ?: forward_or_pass(u, q, m);
+	struct lb_udp *to;
 
+	if (lb_udp_must_set_aside(u, q->listener->rule)) {
+		forward_set_aside(u, q, m);
+		return;
+	}
+	to = lb_udp_lane_next(q->lane, u) ?: forward_or_pass(u, q, m);
 	if (to)
 		forward_post_question(u, to, q, m);
 	else
 		lb_udp_lane_done(u, q->lane);
 }
 
-static bool forward_on_question(struct lb_udp *u, struct lb_udp_letter *l)
+static void forward_on_question(struct lb_udp *u, struct lb_udp_letter *l)
 {
-	if (!u->common->is_halted && lb_select_is_held(l->question.listener->rule->select))
-		return false;
 	forward_question(u, &l->question, &l->message);
-	return true;
 }
 
 /* Sends <m> on its way to the rule of <l>. It has come by a socket that is no listener. */
@@ -308,9 +323,9 @@ static uint32_t forward_find_answered(struct lb_udp *u, const struct lb_udp_mess
 
 /*
  * Posts <m>, which the reader of <l> has read, or else returns in *ret that this shard has to
- * handle it. That is so only <at_once>: if no earlier datagram waits in its inbox.
+ * handle it. The reader must just have handled the questions in its inbox.
  */
-static void forward_sort(struct lb_udp_listener *l, const struct lb_udp_message *m, bool at_once,
+static void forward_sort(struct lb_udp_listener *l, const struct lb_udp_message *m,
 			 struct lb_udp_question *ret)
 {
 	const struct lb_udp_key key = forward_key_of(m);
@@ -330,7 +345,7 @@ static void forward_sort(struct lb_udp_listener *l, const struct lb_udp_message 
 	way = lb_udp_turn_way(u, q.listener, &key);
 	q.lane = way.lane;
 	lb_udp_turn_note(l, &way);
-	if (way.to == u && at_once)
+	if (way.to == u)
 		*ret = q;
 	else
 		forward_post_question(u, way.to, &q, m);
@@ -343,7 +358,6 @@ static uint32_t forward_read(struct lb_udp_listener *l, uint32_t most)
 	struct lb_udp_question own[LB_UDP_BATCH];
 	struct lb_udp *u = l->reader;
 	uint32_t count;
-	bool at_once;
 
 	if (u->paused) {
 		lb_udp_watch_pause(u->loop, &l->watch);
@@ -355,10 +369,10 @@ static uint32_t forward_read(struct lb_udp_listener *l, uint32_t most)
 	count = lb_udp_io_receive(u->io, l->socket, most, batch);
 	/* A client that has its answer must not be refused because its flow still counts. */
 	lb_udp_offload_collect(u);
-	at_once = lb_udp_inbox_run(u);
+	lb_udp_inbox_run(u);
 	for (uint32_t i = 0; i < count; i++) {
 		batch[i].own_port = batch[i].own_port ?: lb_addr_port(&l->addr);
-		forward_sort(l, &batch[i], at_once, &own[i]);
+		forward_sort(l, &batch[i], &own[i]);
 	}
 	__atomic_store_n(&l->is_being_read, false, __ATOMIC_SEQ_CST);
 	if (!l->has_limits)
@@ -400,7 +414,7 @@ void lb_udp_on_flow_socket(struct lb_watch *w, uint32_t events)
 	struct lb_udp_message batch[LB_UDP_BATCH];
 	uint32_t count;
 
-	(void)lb_udp_inbox_run(s->udp);
+	lb_udp_inbox_run(s->udp);
 	count = lb_udp_io_receive(s->udp->io, s->socket, LB_UDP_BATCH, batch);
 	for (struct lb_udp_message *m = batch; m < batch + count; m++) {
 		struct lb_addr own = m->own, client = {0};
@@ -460,7 +474,7 @@ static void forward_answer(struct lb_udp_entry *e, const struct lb_udp_message *
 		__atomic_fetch_sub(out.parcels, 1, __ATOMIC_RELEASE);
 }
 
-static bool forward_on_answer(struct lb_udp *u, struct lb_udp_letter *l)
+static void forward_on_answer(struct lb_udp *u, struct lb_udp_letter *l)
 {
 	const struct lb_udp_key key = forward_key_of(&l->message);
 	struct lb_udp_entry *e = lb_udp_find_at_socket(u, &key);
@@ -469,7 +483,6 @@ static bool forward_on_answer(struct lb_udp *u, struct lb_udp_letter *l)
 		forward_answer(e, &l->message);
 	else
 		forward_drop(u, LB_UDP_DROP_NO_FLOW, &l->message);
-	return true;
 }
 
 /* <m> is an answer for <entry>. It must not overtake one that another shard has read. */

@@ -16,12 +16,21 @@
 #define OVERFULL_WEIGHT (16u << 20)
 /* Its second half is only for flows that have less than this in it. */
 #define MODEST_WEIGHT (16u << 10)
+/* Few questions are set aside, because the listeners of a held rule are not read. */
+#define ASIDE_WEIGHT (4u << 20)
 /* The answers of one iteration: at least so many, and so many for each of its events. */
 #define SLICE_LEAST     128u
 #define SLICE_PER_EVENT 4u
 #define RETRY_MS        1u
 
 _Static_assert(LB_UDP_SHARDS_MAX <= 32, "<to_wake> has a bit for each shard");
+
+/* The questions of one rule that are set aside, oldest first. */
+struct lb_udp_aside {
+	struct lb_udp_aside *next;
+	const struct lb_rule *rule;
+	struct lb_udp_letter *first, **end;
+};
 
 static uint64_t inbox_weight(const struct lb_udp_queue *q)
 {
@@ -35,7 +44,8 @@ static uint32_t inbox_weight_of(const struct lb_udp_letter *l)
 
 bool lb_udp_inbox_is_empty(const struct lb_udp *u)
 {
-	return !inbox_weight(&u->inbox.questions) && !inbox_weight(&u->inbox.answers);
+	return !inbox_weight(&u->inbox.questions) && !inbox_weight(&u->inbox.answers) &&
+	       !u->inbox.aside;
 }
 
 bool lb_udp_inboxes_have_answers(const struct lb_udp *u, uint32_t entry)
@@ -103,7 +113,7 @@ static void inbox_on_wake(void *arg)
 	struct lb_udp *u = arg;
 
 	__atomic_store_n(&u->inbox.is_woken, false, __ATOMIC_SEQ_CST);
-	(void)lb_udp_inbox_run(u);
+	lb_udp_inbox_run(u);
 	if (!u->inbox.next_slice.queued)
 		lb_udp_inbox_run_answers(u);
 }
@@ -154,28 +164,35 @@ static struct lb_udp_letter *inbox_take(struct lb_udp_queue *q)
 	return oldest;
 }
 
+/* Handles the letter *first, and takes it out of its list. */
+static void inbox_handle_first(struct lb_udp *u, struct lb_udp_letter **first)
+{
+	struct lb_udp_letter *l = *first;
+
+	l->fn(u, l);
+	*first = l->next;
+	l->next = u->inbox.handled;
+	u->inbox.handled = l;
+	lb_udp_flush_soon(u);
+}
+
 /* Handles up to <most> of the letters that were taken from <q>. Returns their number. */
 static uint32_t inbox_handle_taken(struct lb_udp *u, struct lb_udp_queue *q, uint32_t most)
 {
-	struct lb_udp_inbox *in = &u->inbox;
 	uint64_t weight = 0;
 	uint32_t count = 0;
 
-	for (; count < most && q->taken && q->taken->fn(u, q->taken); count++) {
-		struct lb_udp_letter *l = q->taken;
+	for (; count < most && q->taken; count++) {
+		const struct lb_udp_letter *l = q->taken;
 
 		weight += inbox_weight_of(l);
-		if (q == &in->answers)
+		if (q == &u->inbox.answers)
 			__atomic_fetch_sub(&u->common->answers_weights[l->entry],
 					   inbox_weight_of(l), __ATOMIC_SEQ_CST);
-		q->taken = l->next;
-		l->next = in->handled;
-		in->handled = l;
+		inbox_handle_first(u, &q->taken);
 	}
-	if (count) {
+	if (count)
 		__atomic_fetch_sub(&q->weight, weight, __ATOMIC_SEQ_CST);
-		lb_udp_flush_soon(u);
-	}
 	return count;
 }
 
@@ -192,12 +209,73 @@ static bool inbox_handle(struct lb_udp *u, struct lb_udp_queue *q, uint32_t most
 	return !q->taken;
 }
 
-bool lb_udp_inbox_run(struct lb_udp *u)
+static bool inbox_is_held(const struct lb_udp *u, const struct lb_rule *rule)
 {
-	if (inbox_handle(u, &u->inbox.questions, UINT32_MAX))
-		return true;
+	return !u->common->is_halted && lb_select_is_held(rule->select);
+}
+
+/* Returns the link that leads to the questions of <rule>, or else the last of the list. */
+static struct lb_udp_aside **inbox_link_to(struct lb_udp *u, const struct lb_rule *rule)
+{
+	struct lb_udp_aside **link = &u->inbox.aside;
+
+	while (*link && (*link)->rule != rule)
+		link = &(*link)->next;
+	return link;
+}
+
+bool lb_udp_must_set_aside(struct lb_udp *u, const struct lb_rule *rule)
+{
+	return inbox_is_held(u, rule) || *inbox_link_to(u, rule);
+}
+
+bool lb_udp_set_aside(struct lb_udp *u, const struct lb_rule *rule, const struct lb_udp_letter *l)
+{
+	struct lb_udp_letter *copy = u->inbox.aside_weight < ASIDE_WEIGHT ? inbox_copy(l) : NULL;
+	struct lb_udp_aside **link = inbox_link_to(u, rule);
+
+	if (!copy)
+		return false;
+	if (!*link) {
+		*link = malloc(sizeof(**link));
+		if (!*link) {
+			free(copy);
+			return false;
+		}
+		**link = (struct lb_udp_aside){.rule = rule, .end = &(*link)->first};
+	}
+	copy->next = NULL;
+	*(*link)->end = copy;
+	(*link)->end = &copy->next;
+	u->inbox.aside_weight += inbox_weight_of(l);
 	inbox_retry_soon(u);
-	return false;
+	return true;
+}
+
+/* If a rule is held again meanwhile, the handler sets its other questions aside anew. */
+static void inbox_handle_aside(struct lb_udp *u)
+{
+	for (struct lb_udp_aside **link = &u->inbox.aside; *link;) {
+		struct lb_udp_aside *a = *link;
+
+		if (inbox_is_held(u, a->rule)) {
+			inbox_retry_soon(u);
+			link = &a->next;
+			continue;
+		}
+		*link = a->next;
+		while (a->first) {
+			u->inbox.aside_weight -= inbox_weight_of(a->first);
+			inbox_handle_first(u, &a->first);
+		}
+		free(a);
+	}
+}
+
+void lb_udp_inbox_run(struct lb_udp *u)
+{
+	inbox_handle_aside(u);
+	(void)inbox_handle(u, &u->inbox.questions, UINT32_MAX);
 }
 
 static void inbox_on_next_slice(struct lb_task *t)
@@ -217,7 +295,7 @@ static void inbox_on_retry(struct lb_timer *t)
 {
 	struct lb_udp *u = lb_container_of(t, struct lb_udp, inbox.retry);
 
-	(void)lb_udp_inbox_run(u);
+	lb_udp_inbox_run(u);
 	lb_udp_wake_others(u);
 }
 
@@ -244,7 +322,13 @@ void lb_udp_inbox_init(struct lb_udp *u)
 void lb_udp_inbox_fini(struct lb_udp *u)
 {
 	inbox_free_all(&u->inbox.handled);
-	inbox_free_all(&u->inbox.questions.taken);
+	while (u->inbox.aside) {
+		struct lb_udp_aside *a = u->inbox.aside;
+
+		u->inbox.aside = a->next;
+		inbox_free_all(&a->first);
+		free(a);
+	}
 	inbox_free_all(&u->inbox.questions.posted);
 	inbox_free_all(&u->inbox.answers.taken);
 	inbox_free_all(&u->inbox.answers.posted);

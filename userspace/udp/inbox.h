@@ -5,6 +5,8 @@
  *
  * Questions can wait in their listeners, so their queue stays short. Nothing slows a backend down.
  * So answers have their own queue, which is handled in slices and drops what a flood brings.
+ *
+ * While a rule is held (lb_select_hold()), its questions are *set aside*, and other letters go on.
  */
 #ifndef LB_UDP_INBOX_H
 #define LB_UDP_INBOX_H
@@ -12,7 +14,9 @@
 #include "loop/loop.h"
 #include "udp/io.h"
 
+struct lb_rule;
 struct lb_udp;
+struct lb_udp_aside;
 struct lb_udp_lane;
 struct lb_udp_listener;
 
@@ -27,8 +31,8 @@ struct lb_udp_question {
 
 struct lb_udp_letter {
 	struct lb_udp_letter *next;
-	/* Runs in the shard that gets the letter. False: it must wait, as must all later ones. */
-	bool (*fn)(struct lb_udp *u, struct lb_udp_letter *l);
+	/* Runs in the shard that gets the letter. */
+	void (*fn)(struct lb_udp *u, struct lb_udp_letter *l);
 	struct lb_udp_message message; /* its payload is valid until the shard's next flush */
 	uint32_t entry;
 	union {
@@ -49,6 +53,8 @@ struct lb_udp_queue {
 
 struct lb_udp_inbox {
 	struct lb_udp_letter *handled; /* their payloads may be queued */
+	struct lb_udp_aside *aside;    /* a list, with an item for each rule */
+	uint64_t aside_weight;
 	struct lb_timer retry;
 	struct lb_task next_slice;
 	uint32_t to_wake;              /* a bit for each shard that has letters from this one */
@@ -69,12 +75,17 @@ bool lb_udp_post(struct lb_udp *from, struct lb_udp *to, const struct lb_udp_let
 /* The same for what has come from the backend of l->entry. False also if that flow floods <to>. */
 bool lb_udp_post_answer(struct lb_udp *from, struct lb_udp *to, const struct lb_udp_letter *l);
 void lb_udp_wake_others(struct lb_udp *u);
-/* Handles all letters but the answers. False: some have to wait. No handler may call this. */
-bool lb_udp_inbox_run(struct lb_udp *u);
+/* Handles all letters but the answers. No handler may call this. */
+void lb_udp_inbox_run(struct lb_udp *u);
 /* Handles a slice of the answers, and leaves the others to the next event-loop iterations. */
 void lb_udp_inbox_run_answers(struct lb_udp *u);
 /* Frees the letters that are handled. Nothing may be queued for sending. */
 void lb_udp_inbox_tidy(struct lb_udp *u);
+
+/* Whether a question of <rule> must be set aside: the rule is held, or earlier ones still wait. */
+bool lb_udp_must_set_aside(struct lb_udp *u, const struct lb_rule *rule);
+/* Handles a copy of <l> when <rule> is no longer held, or in a halt. False: there is no room. */
+bool lb_udp_set_aside(struct lb_udp *u, const struct lb_rule *rule, const struct lb_udp_letter *l);
 
 bool lb_udp_inbox_is_empty(const struct lb_udp *u);
 /* Whether any inbox has answers for <entry>. */

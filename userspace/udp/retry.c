@@ -205,7 +205,7 @@ static struct lb_udp_key retry_key_of(const struct lb_udp_message *quoted)
 	return key;
 }
 
-static bool retry_on_report(struct lb_udp *u, struct lb_udp_letter *l)
+static void retry_on_report(struct lb_udp *u, struct lb_udp_letter *l)
 {
 	const struct lb_udp_key key = retry_key_of(&l->message);
 	struct lb_udp_entry *e = lb_udp_find_at_socket(u, &key);
@@ -216,11 +216,10 @@ static bool retry_on_report(struct lb_udp *u, struct lb_udp_letter *l)
 	report.quoted.tos = 0; /* it is that of the ICMP message */
 	if (!e || !retry_believes(e, &report) ||
 	    (e->rule && !retry_is_port_closed(&report) && lb_udp_outlasts(e, report.error)))
-		return true;
+		return;
 	is_whole =
 		retry_recover(lb_udp_flow_of(e), &report.quoted) && retry_trusts_quote(u, &report);
 	lb_udp_refused(e, is_whole ? &report.quoted : NULL, report.error);
-	return true;
 }
 
 void lb_udp_read_errors(struct lb_udp *u, struct lb_udp_port *port)
@@ -239,7 +238,7 @@ void lb_udp_read_errors(struct lb_udp *u, struct lb_udp_port *port)
 		l.entry = lb_udp_entry_at_socket(u, &key);
 		keeper = lb_udp_keeper(u, l.entry);
 		if (keeper == u)
-			(void)retry_on_report(u, &l);
+			retry_on_report(u, &l);
 		else if (keeper)
 			(void)lb_udp_post_answer(u, keeper, &l);
 	}

@@ -36,7 +36,7 @@ void lb_udp_settle(struct lb_udp *home)
 	for (bool again = true; again;) {
 		again = false;
 		lb_udp_for_each_shard (s, home) {
-			(void)lb_udp_inbox_run(s);
+			lb_udp_inbox_run(s);
 			lb_udp_inbox_run_answers(s);
 			lb_udp_flush(s);
 		}

@@ -73,11 +73,10 @@ void lb_udp_turn_note(struct lb_udp_listener *l, const struct lb_udp_way *way)
 	t->last = way->to;
 }
 
-static bool turn_on_letter(struct lb_udp *u, struct lb_udp_letter *letter)
+static void turn_on_letter(struct lb_udp *u, struct lb_udp_letter *letter)
 {
 	letter->listener->reader = u;
 	lb_udp_listener_watch(letter->listener);
-	return true;
 }
 
 static struct lb_udp *turn_next(struct lb_udp_listener *l, bool is_behind)

@@ -6,6 +6,7 @@
 
 #include <cmocka.h>
 
+#include "../balance/fixture.h"
 #include "udp/shard.h"
 
 #define ENTRIES 1024u
@@ -57,12 +58,11 @@ static void iterate(struct lb_udp *u)
 }
 
 /* The port of each letter is its number. */
-static bool on_letter(struct lb_udp *u, struct lb_udp_letter *l)
+static void on_letter(struct lb_udp *u, struct lb_udp_letter *l)
 {
 	assert_true(l->message.own_port > last);
 	last = l->message.own_port;
 	handled++;
-	return true;
 }
 
 static bool post_answer(uint32_t entry)
@@ -115,6 +115,63 @@ static void a_halt_handles_all_answers(void **state)
 	assert_int_equal(handled, posted);
 }
 
+/* The entry of a question is the index of its rule. */
+static struct lb_rule rules[2];
+
+static void on_question(struct lb_udp *u, struct lb_udp_letter *l)
+{
+	if (lb_udp_must_set_aside(u, &rules[l->entry]))
+		assert_true(lb_udp_set_aside(u, &rules[l->entry], l));
+	else
+		on_letter(u, l);
+}
+
+static struct lb_udp_letter question(uint32_t rule, uint16_t number)
+{
+	return (struct lb_udp_letter){.fn = on_question, .message.own_port = number, .entry = rule};
+}
+
+static void post_question(uint32_t rule, uint16_t number)
+{
+	const struct lb_udp_letter l = question(rule, number);
+
+	assert_true(lb_udp_post(home, other, &l));
+}
+
+static void a_held_rule_delays_only_its_own_questions_and_keeps_their_order(void **state)
+{
+	struct lb_udp_letter just_read = question(0, 1001);
+
+	fill(NULL, 1);
+	for (size_t i = 0; i < 2; i++)
+		assert_int_equal(
+			lb_select_new(&rules[i].select, &fx.pool, LB_BALANCE_WEIGHTED_ROUND_ROBIN),
+			0);
+	lb_select_hold(rules[0].select);
+	for (uint16_t number = 2; number <= 1000; number++)
+		post_question(0, number);
+	post_question(1, 1);
+	assert_true(lb_udp_inboxes_are_full(home));
+	lb_udp_inbox_run(other);
+	assert_int_equal(handled, 1);
+	assert_false(lb_udp_inboxes_are_full(home));
+	assert_false(lb_udp_inbox_is_empty(other));
+	lb_select_resume(rules[0].select);
+	on_question(other, &just_read);
+	post_question(0, 1002);
+	lb_udp_inbox_run(other);
+	assert_int_equal(handled, 1002);
+
+	lb_select_hold(rules[0].select);
+	post_question(0, 1003);
+	lb_udp_inbox_run(other);
+	LB_UDP_HALTED(home);
+
+	assert_int_equal(handled, 1003);
+	for (size_t i = 0; i < 2; i++)
+		lb_select_free(&rules[i].select);
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, begin, end)
@@ -122,6 +179,7 @@ int main(void)
 		TEST(a_flood_of_answers_stops_neither_listeners_nor_other_flows),
 		TEST(each_iteration_handles_a_slice_of_the_answers),
 		TEST(a_halt_handles_all_answers),
+		TEST(a_held_rule_delays_only_its_own_questions_and_keeps_their_order),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

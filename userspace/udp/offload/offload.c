@@ -422,10 +422,9 @@ static void offload_end_answered(struct lb_udp *u, uint32_t entry)
 		lb_udp_end(e, LB_REASON_DONE, 0);
 }
 
-static bool offload_on_letter(struct lb_udp *u, struct lb_udp_letter *l)
+static void offload_on_letter(struct lb_udp *u, struct lb_udp_letter *l)
 {
 	offload_end_answered(u, l->entry);
-	return true;
 }
 
 /* If a letter cannot be posted, the flow's next visit ends it. */
