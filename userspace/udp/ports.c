@@ -50,6 +50,12 @@ struct ports_history {
 #define STAMP_TAKEN 1u
 #define STAMP_STEP  2u
 
+/* Two addresses whose last draw has found no port. */
+struct ports_exhausted {
+	uint64_t addresses; /* their hash */
+	uint64_t until_ms;
+};
+
 /* What all shards share. */
 struct ports_pool {
 	struct lb_udp_ports_opts opts; /* of the first shard */
@@ -63,10 +69,8 @@ struct ports_pool {
 	uint32_t drawn, trimmed; /* in the TRIM_MS that end then */
 	uint32_t randoms_left;
 	uint32_t randoms[256];
-	struct {
-		uint64_t addresses; /* their hash */
-		uint64_t until_ms;
-	} exhausted[EXHAUSTED_SLOTS];
+	struct ports_exhausted exhausted[EXHAUSTED_SLOTS];
+	uint32_t looks_again; /* calls of lb_udp_ports_look_again() */
 	uint32_t open_count;
 	uint16_t open[UINT16_MAX + 1];                /* the ports that have a socket */
 	struct lb_udp_port by_number[UINT16_MAX + 1]; /* <ports> is NULL without a socket */
@@ -415,6 +419,13 @@ struct lb_udp_port *lb_udp_ports_adopt(struct lb_udp_ports *p, uint16_t number)
 
 /* --- drawing ---------------------------------------------------------------------------------- */
 
+/* Whether a flow has <key>. It needs no lock, but then the answer may be out of date. */
+static bool ports_has_flow(const struct lb_udp_ports *p, const struct lb_udp_key *key)
+{
+	return lb_udp_table_has_port(&p->pool->opts.table, key) ||
+	       (p->pool->opts.is_hidden && p->pool->opts.is_hidden(p->arg, key));
+}
+
 /* Whether a flow with <key> can have the port <number>. *binds: how many it may still try. */
 static bool ports_try(struct lb_udp_ports *p, struct lb_udp_key *key, uint16_t number,
 		      uint32_t *binds)
@@ -423,9 +434,7 @@ static bool ports_try(struct lb_udp_ports *p, struct lb_udp_key *key, uint16_t n
 
 	key->own_port = htons(number);
 	if ((!is_open && (!*binds || ports_is_foreign(p, number))) ||
-	    (is_open && ports_is_wanted(&p->pool->by_number[number])) ||
-	    lb_udp_table_has_port(&p->pool->opts.table, key) ||
-	    (p->pool->opts.is_hidden && p->pool->opts.is_hidden(p->arg, key)))
+	    (is_open && ports_is_wanted(&p->pool->by_number[number])) || ports_has_flow(p, key))
 		return false;
 	if (is_open || !ports_open(p, number))
 		return true;
@@ -530,30 +539,40 @@ static bool ports_find_old(struct lb_udp_ports *p, struct lb_udp_key *key, struc
 	return false;
 }
 
-/* Tries each port of the range once. */
-static bool ports_find_any(struct lb_udp_ports *p, struct lb_udp_key *key)
-{
-	struct ports_walk walk = ports_walk_begin(p, p->pool->opts.max - p->pool->opts.min + 1u);
-	uint32_t binds = lb_fd_budget_allows_port(p->pool->opts.fds, true) ? FOREIGN_MAX : 0;
-
-	for (uint32_t i = 0; i < walk.count; i++)
-		if (ports_try(p, key, (uint16_t)(p->pool->opts.min + ports_walk_next(&walk)),
-			      &binds))
-			return true;
-	return false;
-}
-
 static uint32_t ports_count_draw(struct ports_pool *pool, uint64_t now_ms)
 {
 	ports_follow_time(pool, now_ms);
 	return ++pool->drawn;
 }
 
-static bool ports_find(struct lb_udp_ports *p, struct lb_udp_key *key, uint64_t addresses)
+/* One call of lb_udp_ports_draw(). */
+struct ports_draw {
+	struct lb_udp_key *key;
+	uint64_t addresses;
+	uint32_t entry;
+	struct ports_exhausted *exhausted;
+	struct lb_udp_port *port; /* the result */
+	/* For ports_draw_any(). */
+	struct ports_walk walk;
+	uint32_t binds, looks_again;
+};
+
+static bool ports_is_exhausted(const struct lb_udp_ports *p, const struct ports_draw *d)
 {
-	struct ports_history *h = &p->pool->histories[addresses % HISTORIES];
+	return d->exhausted->addresses == d->addresses &&
+	       lb_loop_now_ms(p->loop) < d->exhausted->until_ms;
+}
+
+static void ports_set_exhausted(const struct lb_udp_ports *p, const struct ports_draw *d)
+{
+	*d->exhausted =
+		(struct ports_exhausted){d->addresses, lb_loop_now_ms(p->loop) + EXHAUSTED_MS};
+}
+
+static bool ports_find(struct lb_udp_ports *p, const struct ports_draw *d)
+{
+	struct ports_history *h = &p->pool->histories[d->addresses % HISTORIES];
 	uint64_t now_ms = lb_loop_now_ms(p->loop);
-	uint32_t slot = addresses % EXHAUSTED_SLOTS;
 	bool is_brisk = ports_count_draw(p->pool, now_ms) > TRIM_MAX;
 	/* Beyond UDP's own share of descriptors, sockets open only as fast as idle ones close. */
 	bool may_open = lb_fd_budget_allows_port(p->pool->opts.fds, !is_brisk);
@@ -562,15 +581,10 @@ static bool ports_find(struct lb_udp_ports *p, struct lb_udp_key *key, uint64_t 
 
 	if (is_brisk && p->pool->open_count >= OPEN_ENOUGH)
 		p->pool->keep_until_ms = now_ms + KEEP_MS;
-	if (p->pool->exhausted[slot].addresses == addresses &&
-	    now_ms < p->pool->exhausted[slot].until_ms)
+	if (ports_is_exhausted(p, d))
 		return false;
-	if ((may_open && has_enough && ports_find_shared(p, key, h)) ||
-	    ports_find_old(p, key, h, !may_open) || ports_find_any(p, key))
-		return true;
-	p->pool->exhausted[slot].addresses = addresses;
-	p->pool->exhausted[slot].until_ms = now_ms + EXHAUSTED_MS;
-	return false;
+	return (may_open && has_enough && ports_find_shared(p, d->key, h)) ||
+	       ports_find_old(p, d->key, h, !may_open);
 }
 
 static struct lb_udp_port *ports_count_flow(struct ports_pool *pool, const struct lb_udp_key *key,
@@ -585,14 +599,65 @@ static struct lb_udp_port *ports_count_flow(struct ports_pool *pool, const struc
 	return port;
 }
 
+static void ports_take(struct lb_udp_ports *p, struct ports_draw *d)
+{
+	if (d->exhausted->addresses == d->addresses)
+		*d->exhausted = (struct ports_exhausted){0};
+	d->port = ports_count_flow(p->pool, d->key, d->addresses, d->entry);
+}
+
+/* Looks at a few ports. False: ports_draw_any() has to go on. */
+static bool ports_draw_quickly(struct lb_udp_ports *p, struct ports_draw *d)
+{
+	LB_UDP_LOCKED(&p->pool->lock);
+
+	if (ports_find(p, d)) {
+		ports_take(p, d);
+		return true;
+	}
+	if (ports_is_exhausted(p, d))
+		return true;
+	/* This search will probably be in vain too, so no other shard makes it meanwhile. */
+	if (d->exhausted->addresses == d->addresses)
+		ports_set_exhausted(p, d);
+	d->walk = ports_walk_begin(p, p->pool->opts.max - p->pool->opts.min + 1u);
+	d->binds = lb_fd_budget_allows_port(p->pool->opts.fds, true) ? FOREIGN_MAX : 0;
+	d->looks_again = p->pool->looks_again;
+	return false;
+}
+
+/* Tries each port of the range once. That takes long, so it locks only for those that seem free. */
+static void ports_draw_any(struct lb_udp_ports *p, struct ports_draw *d)
+{
+	for (uint32_t i = 0; i < d->walk.count; i++) {
+		uint16_t number = ports_next(p, &d->walk, false);
+
+		d->key->own_port = htons(number);
+		if ((d->binds || lb_udp_ports_find(p, number)) && !ports_has_flow(p, d->key)) {
+			LB_UDP_LOCKED(&p->pool->lock);
+
+			if (ports_try(p, d->key, number, &d->binds)) {
+				ports_take(p, d);
+				return;
+			}
+		}
+	}
+	LB_UDP_LOCKED(&p->pool->lock);
+
+	if (d->looks_again == p->pool->looks_again)
+		ports_set_exhausted(p, d);
+}
+
 struct lb_udp_port *lb_udp_ports_draw(struct lb_udp_ports *p, struct lb_udp_key *key,
 				      uint32_t entry)
 {
-	uint64_t addresses = ports_hash_addresses(p, *key);
-	LB_UDP_LOCKED(&p->pool->lock);
+	struct ports_draw d = {
+		.key = key, .addresses = ports_hash_addresses(p, *key), .entry = entry};
 
-	return ports_find(p, key, addresses) ? ports_count_flow(p->pool, key, addresses, entry)
-					     : NULL;
+	d.exhausted = &p->pool->exhausted[d.addresses % EXHAUSTED_SLOTS];
+	if (!ports_draw_quickly(p, &d))
+		ports_draw_any(p, &d);
+	return d.port;
 }
 
 bool lb_udp_port_may_be_drawn(const struct lb_udp_port *port)
@@ -625,6 +690,7 @@ void lb_udp_ports_look_again(struct lb_udp_ports *p)
 	LB_UDP_LOCKED(&p->pool->lock);
 
 	memset(p->pool->exhausted, 0, sizeof(p->pool->exhausted));
+	p->pool->looks_again++;
 }
 
 static void ports_leave(struct lb_udp_port *port, const struct lb_udp_key *key, bool was_used)

@@ -307,6 +307,62 @@ static void a_port_that_was_just_left_is_not_taken_to_save_a_socket(void **state
 		assert_false(left[draw(53)->number - FIRST]);
 }
 
+static uint32_t looks, unlocked_looks;
+static void (*during_search)(void);
+
+static bool hides_all(void *arg, const struct lb_udp_key *key)
+{
+	looks++;
+	if (pthread_mutex_trylock(lb_udp_ports_lock(ports)))
+		return true;
+	pthread_mutex_unlock(lb_udp_ports_lock(ports));
+	unlocked_looks++;
+	if (during_search)
+		LB_TAKE_PTR(during_search)();
+	return true;
+}
+
+static void draw_without_a_look(void)
+{
+	struct lb_udp_key key = {.peer_port = htons(53)};
+	uint32_t before = looks;
+
+	assert_null(lb_udp_ports_draw(ports, &key, LB_UDP_NO_ENTRY));
+	assert_int_equal(looks, before);
+}
+
+static void look_again(void)
+{
+	lb_udp_ports_look_again(ports);
+}
+
+/* The loop's clock stands still in a timer. */
+static void search_three_times(struct lb_timer *t)
+{
+	during_search = draw_without_a_look;
+	assert_null(draw(53));
+	assert_int_equal(unlocked_looks, 2000);
+	during_search = look_again;
+	assert_null(draw(54));
+	assert_null(draw(54));
+	assert_int_equal(unlocked_looks, 4000);
+}
+
+static void a_search_of_all_ports_keeps_no_other_shard_waiting(void **state)
+{
+	const struct lb_udp_ports_opts opts = {loop,        table,    &fds,     FIRST,
+					       FIRST + 999, on_ready, hides_all};
+	struct lb_timer t;
+
+	assert_int_equal(lb_udp_ports_new(&ports, &opts), 0);
+	assert_null(draw(53));
+	assert_int_equal(unlocked_looks, 1000);
+	lb_timer_init(&t, search_three_times);
+	lb_timer_start(loop, &t, 25);
+	run_for(30);
+	assert_int_equal(unlocked_looks, 4000);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 
 int main(void)
@@ -324,6 +380,7 @@ int main(void)
 		TEST(a_second_socket_for_a_port_is_closed),
 		TEST(a_port_returns_late_and_in_no_fixed_order),
 		TEST(a_port_that_was_just_left_is_not_taken_to_save_a_socket),
+		TEST(a_search_of_all_ports_keeps_no_other_shard_waiting),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
