@@ -9,7 +9,6 @@
 #include "base/cleanup.h"
 #include "rule/paths.h"
 #include "service/internal.h"
-#include "service/parts/udp.h"
 #include "service/path_trend.h"
 #include "service/rule_path.h"
 
@@ -101,15 +100,21 @@ static bool watch_bars_udp(enum lb_why why)
 static struct lb_path_sample watch_take_udp_sample(const struct lb_service *s, size_t rule,
 						   struct lb_path_sample *so_far)
 {
-	const struct lb_counters *c = &s->envs[lb_service_udp_worker(s)]->account.counters[rule];
 	struct lb_path_sample sample = {};
 
-	sample.on_nat = lb_count_read(&c->flows[LB_CARRIER_GRAFT]) +
-			lb_count_read(&c->flows[LB_CARRIER_NAT]) - so_far->on_nat;
+	for (uint32_t i = 0; i < s->workers_count; i++) {
+		const struct lb_counters *c = &s->envs[i]->account.counters[rule];
+
+		sample.on_nat += lb_count_read(&c->flows[LB_CARRIER_GRAFT]) +
+				 lb_count_read(&c->flows[LB_CARRIER_NAT]);
+		for (enum lb_why why = 0; why < LB_WHY_MAX_; why++)
+			if (watch_bars_udp(why))
+				sample.off_nat[why] += lb_count_read(&c->whys[why]);
+	}
+	sample.on_nat -= so_far->on_nat;
 	so_far->on_nat += sample.on_nat;
 	for (enum lb_why why = 0; why < LB_WHY_MAX_; why++) {
-		if (watch_bars_udp(why))
-			sample.off_nat[why] = lb_count_read(&c->whys[why]) - so_far->off_nat[why];
+		sample.off_nat[why] -= so_far->off_nat[why];
 		so_far->off_nat[why] += sample.off_nat[why];
 	}
 	return sample;

@@ -154,6 +154,19 @@ def test_a_client_gets_the_room_of_a_flow_that_another_worker_keeps(udp, room):
 
 
 @pytest.mark.parametrize("udp_path", [GRAFT])
+def test_the_path_of_a_rule_follows_the_flows_of_all_workers(udp):
+    udp.serve(1, 6)
+    d = udp.start(udp.rule(back=(udp.backend(0, 6),), timeouts={"idle_ms": 200}), workers=8)
+    # It takes 20 flows, and the last worker gets only 15 of these.
+    for _ in range(120):
+        if d.ctl("status")["rules"][0]["why"] == "family":
+            return
+        udp.client().ask()
+        time.sleep(0.1)
+    pytest.fail("the rule still claims a path in the kernel")
+
+
+@pytest.mark.parametrize("udp_path", [GRAFT])
 def test_a_question_that_a_worker_cannot_send_goes_to_another_backend(udp):
     udp.enter(udp.net.nft(LB, "chain c { type filter hook output priority 0; "
                           f"udp dport {BACK} drop; }}"))
