@@ -276,8 +276,8 @@ static bool begin_fill(struct begin *b)
 	b->entry = lb_udp_entry_take(b->udp);
 	if (!b->entry && lb_udp_withdraw(b->udp))
 		b->entry = lb_udp_entry_take(b->udp);
-	if (!b->entry && lb_udp_evict_for_entry(b->udp))
-		b->entry = lb_udp_entry_take(b->udp);
+	if (!b->entry)
+		b->entry = lb_udp_evict_for_entry(b->udp);
 	if (!b->entry)
 		return !begin_finds_room_elsewhere(b, NULL) && begin_refuse(b, LB_REASON_FULL);
 	if (!begin_find_backend(b))

@@ -205,12 +205,15 @@ static struct lb_udp_entry *evict_oldest(const struct lb_udp_evict *v)
 	return lb_container_of(v->flows.next, struct lb_udp_entry, evictable);
 }
 
-bool lb_udp_evict_for_entry(struct lb_udp *u)
+struct lb_udp_entry *lb_udp_evict_for_entry(struct lb_udp *u)
 {
-	for (uint32_t i = 0; i < LOOKS_MAX && !lb_list_empty(&u->evict->flows); i++)
+	struct lb_udp_entry *e = NULL;
+
+	/* Another shard may take the entry first. */
+	for (uint32_t i = 0; !e && i < LOOKS_MAX && !lb_list_empty(&u->evict->flows); i++)
 		if (evict_flow(evict_oldest(u->evict)))
-			return true;
-	return false;
+			e = lb_udp_entry_take(u);
+	return e;
 }
 
 struct lb_udp_port *lb_udp_evict_for_port(struct lb_udp *u, struct lb_udp_key *key, uint32_t entry)

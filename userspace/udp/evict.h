@@ -21,8 +21,8 @@ void lb_udp_evict_adopt(struct lb_udp *u);
 /* Takes <e> out of the queues, until its next visit. */
 void lb_udp_evict_spare(struct lb_udp_entry *e);
 
-/* Frees an entry of the table. False: no flow may be evicted. */
-bool lb_udp_evict_for_entry(struct lb_udp *u);
+/* Like lb_udp_entry_take(), but it takes the entry of a flow. NULL: no flow may be evicted. */
+struct lb_udp_entry *lb_udp_evict_for_entry(struct lb_udp *u);
 /* Like lb_udp_ports_draw(), but it takes the port of a flow between the same addresses. */
 struct lb_udp_port *lb_udp_evict_for_port(struct lb_udp *u, struct lb_udp_key *key, uint32_t entry);
 /*
