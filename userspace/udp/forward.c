@@ -225,6 +225,22 @@ static void forward_stray_question(struct lb_udp *u, struct lb_udp_listener *l,
 			      m);
 }
 
+void lb_udp_ask_anew(struct lb_udp *u, const struct lb_addr *client, const struct lb_addr *own,
+		     const struct lb_udp_message *m)
+{
+	struct lb_udp_listener *l = lb_udp_listener_at(u, own);
+	struct lb_udp_message asked = *m;
+
+	asked.peer = *client;
+	asked.own = *own;
+	asked.own_port = lb_addr_port(own);
+	lb_addr_set_port(&asked.own, 0);
+	if (l)
+		forward_stray_question(u, l, &asked);
+	else
+		forward_drop(u, LB_UDP_DROP_STOPPING, m);
+}
+
 /* Whether <m> comes from a port at which we answer for a range, and is no question of a flow. */
 static bool forward_is_range_answer(struct lb_udp *u, const struct lb_udp_message *m)
 {

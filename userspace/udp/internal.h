@@ -379,6 +379,9 @@ void lb_udp_read_listener(struct lb_udp_listener *l);
 void lb_udp_on_listener(struct lb_watch *w, uint32_t events);
 void lb_udp_on_flow_socket(struct lb_watch *w, uint32_t events);
 void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events);
+/* Sends <m> on its way again, as if <client> had just sent it to <own>. */
+void lb_udp_ask_anew(struct lb_udp *u, const struct lb_addr *client, const struct lb_addr *own,
+		     const struct lb_udp_message *m);
 /*
  * Forwards the answers that still wait at the port of <e>, whose rest is over. They have come in
  * time, and must not go to the port's next client. False: some may still be on their way.

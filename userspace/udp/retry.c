@@ -65,15 +65,19 @@ static void retry_in_next_flow(struct lb_udp_entry *e, const struct lb_udp_messa
 		.addr = lb_udp_client_of(f),
 		.key = f->side[LB_LEG_CLIENT].key,
 	};
+	const struct lb_addr own = lb_udp_own_of(f);
+	struct lb_udp *u = e->udp;
 	struct lb_udp_entry *next;
 
 	c.history = LB_TAKE_PTR(e->history);
 	c.history->tries++;
 	e->moved = !c.rule->config->udp.per_datagram;
 	lb_udp_end(e, LB_REASON_RESET_BY_BACKEND, error);
-	next = lb_udp_flow_for(e->udp, &c);
+	next = lb_udp_flow_for(u, &c);
 	if (next)
 		lb_udp_ask_again(next, m);
+	else if (c.onward)
+		lb_udp_ask_anew(u, &c.addr, &own, m);
 }
 
 /* Sends <m>, which the resting entry <e> has counted, by the flow that has followed it. */

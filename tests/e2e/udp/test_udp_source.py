@@ -9,7 +9,7 @@ from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import run, wait_until
 from lbtest.source_client import FORWARDING, OWN_ADDR, SECOND_CLIENT, net, nothing_leaks
 from lbtest.udp import BACK, LISTEN, STAYS, WAIT, Client, open_socket, silent, unique
-from lbtest.udp_wire import Wire
+from lbtest.udp_wire import Wire, every_icmp_error
 
 both_families = pytest.mark.parametrize("family", [4, 6])
 EXTRA = {4: ["10.81.1.21", "10.81.1.22"], 6: ["fd81:1::21", "fd81:1::22"]}
@@ -90,6 +90,19 @@ def test_a_closed_port_is_reported_to_the_daemon_and_not_to_the_client(udp, fami
     with nothing_leaks(udp.net):
         seen = udp.client(family).ask()
     assert (seen.backend, seen.peer[0]) == (1, CLIENT_ADDR[family])
+
+
+def test_a_retry_is_not_lost_when_a_reload_leaves_new_flows_to_the_last_worker(udp):
+    udp.enter(every_icmp_error(udp.net, BACKEND))
+    first, _ = udp.serve(2)
+    udp.start(udp.rule(back=(0, 1), **IN_ORDER), workers=4)
+    clients = [udp.client() for _ in range(4)]
+    assert [client.ask().backend for client in clients] == [0] * 4
+    udp.reload(udp.rule(back=(0, 1), source="client", **IN_ORDER))
+    first.close()
+    for client in clients:
+        seen = client.ask()
+        assert (seen.backend, seen.peer[0]) == (1, CLIENT_ADDR[4])
 
 
 @both_families
