@@ -22,6 +22,8 @@
 #define LOOKS_MAX 256u
 #define STEP_MS   10u
 #define BUCKETS   16384u
+/* Most sockets that one step leaves to other shards. They count as open until those close them. */
+#define ELSEWHERE_MAX 16u
 /* Adopted flows are sorted by their seconds of silence, up to this number. */
 #define SORTED_S 1024u
 
@@ -243,18 +245,21 @@ static void evict_on_letter(struct lb_udp *u, struct lb_udp_letter *l)
 	lb_udp_ports_trim_soon(u->ports);
 }
 
-static void evict_close_port(struct lb_udp *u, uint16_t number)
+/* Returns whether another shard has yet to close the socket. */
+static bool evict_close_port(struct lb_udp *u, uint16_t number)
 {
 	struct lb_udp *reader = lb_udp_ports_close_unused(u->ports, number);
 
 	if (reader)
 		(void)lb_udp_post(u, reader, &(struct lb_udp_letter){.fn = evict_on_letter});
+	return reader;
 }
 
 static void evict_on_step_for_tcp(struct lb_timer *t)
 {
 	struct lb_udp_evict *v = lb_container_of(t, struct lb_udp_evict, for_tcp);
 	struct lb_udp *u = v->udp;
+	uint32_t elsewhere = 0;
 
 	lb_udp_flush(u);
 	for (uint32_t i = 0; !u->paused && !lb_list_empty(&v->flows); i++) {
@@ -263,12 +268,12 @@ static void evict_on_step_for_tcp(struct lb_timer *t)
 
 		if (!lb_fd_budget_wants_ports(u->opts.fds) || !lb_udp_ports_may_close(u->ports))
 			return;
-		if (i == LOOKS_MAX) {
+		if (i == LOOKS_MAX || elsewhere == ELSEWHERE_MAX) {
 			lb_timer_start(u->loop, t, STEP_MS);
 			return;
 		}
 		if (evict_flow(e))
-			evict_close_port(u, number);
+			elsewhere += evict_close_port(u, number);
 	}
 }
 
