@@ -259,9 +259,8 @@ static struct lb_udp *adopt_reader_of(const struct lb_udp *home, uint16_t port)
 static struct lb_udp *adopt_keeper_of(struct lb_udp *home, const struct lb_udp_flow *f)
 {
 	const struct lb_addr own = lb_udp_own_of(f);
-	const struct lb_udp_listener *l = lb_udp_listener_at(home, &own);
 
-	if (!l || l->needs_home || f->from_client)
+	if (home->common->home_listeners || f->from_client || !lb_udp_listener_at(home, &own))
 		return home;
 	return adopt_reader_of(home, ntohs(f->side[LB_LEG_BACKEND].key.own_port));
 }

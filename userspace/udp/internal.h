@@ -77,7 +77,7 @@ struct lb_udp_listener {
 	uint32_t overflows;   /* lb_udp_overflows_of() the socket, as far as it is counted */
 	bool shared;          /* we have bound the socket with SO_REUSEPORT */
 	bool is_own;     /* we have bound the socket, so no service manager listens on after us */
-	bool needs_home; /* the home gets all its new clients */
+	bool needs_home; /* only the home can keep its flows */
 	bool has_limits; /* its clients are admitted in the order in which they came */
 	bool is_being_read; /* atomic: datagrams may have left the socket, and have no lane yet */
 	bool leaves;        /* it is about to take no further datagram */
@@ -185,7 +185,8 @@ struct lb_udp_common {
 
 	/* These change only in a halt. */
 	bool is_halted;
-	uint64_t finish_ns; /* when the daemon took the last question; 0: not yet */
+	uint32_t home_listeners; /* those with <needs_home>: see turn.h */
+	uint64_t finish_ns;      /* when the daemon took the last question; 0: not yet */
 	struct lb_list listeners;
 	struct lb_udp_listener *by_port[UINT16_MAX + 1];
 

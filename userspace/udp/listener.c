@@ -280,6 +280,7 @@ static void listener_close(struct lb_udp_listener *l)
 	*link = l->next;
 	lb_list_remove(&l->node);
 	lb_udp_range_forget(l);
+	lb_udp_turn_forget(l);
 	lb_udp_listener_unwatch(l);
 	close(l->socket.fd);
 	lb_list_append(&l->reader->common->closed, &l->node);

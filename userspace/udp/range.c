@@ -63,12 +63,6 @@ void lb_udp_ranges_follow(struct lb_udp *u)
 		if (ports && r->count < LB_RANGES_MAX)
 			r->all[r->count++] = (struct range){l, *ports};
 	}
-	for (uint32_t i = 0; r->count && !u->paused && i < u->opts.table.meta->used; i++) {
-		const struct lb_udp *keeper = lb_udp_keeper(u, i);
-
-		if (keeper && keeper != u && lb_udp_is_in_range(&u->entries[i]))
-			lb_udp_move_home(&u->entries[i]);
-	}
 }
 
 void lb_udp_range_forget(const struct lb_udp_listener *l)

@@ -6,6 +6,7 @@
 #include "config/listen.h"
 #include "config/source.h"
 #include "udp/nat/prepare.h"
+#include "udp/shard.h"
 
 /* A shard's turn ends when it has kept so many new clients, or so few and is behind. */
 #define KEPT_MAX    256u
@@ -28,14 +29,39 @@ static bool turn_counts_flows(const struct lb_rule_config *config)
  * Beside S5: a flow whose last answer the kernel has forwarded must not count when the client asks
  * again, and a shard can end only its own flows in time.
  */
-void lb_udp_turn_judge(struct lb_udp_listener *l)
+static bool turn_needs_home(const struct lb_udp_listener *l)
 {
 	const struct lb_rule_config *config = l->rule->config;
 
-	l->has_limits = config->rate_limit.enabled || turn_counts_flows(config);
-	l->needs_home = config->udp.per_datagram || lb_config_rule_has_source_client(config) ||
-			lb_config_wide_at(config, &l->addr) ||
-			(lb_udp_counts_answers(l->rule) && turn_counts_flows(config));
+	return config->udp.per_datagram || lb_config_rule_has_source_client(config) ||
+	       lb_config_wide_at(config, &l->addr) ||
+	       (lb_udp_counts_answers(l->rule) && turn_counts_flows(config));
+}
+
+static void turn_gather_flows(struct lb_udp *home)
+{
+	for (uint32_t i = 0; !home->paused && i < home->opts.table.meta->used; i++)
+		if (lb_udp_keeper(home, i))
+			lb_udp_move_home(&home->entries[i]);
+}
+
+void lb_udp_turn_judge(struct lb_udp_listener *l)
+{
+	struct lb_udp *home = l->reader->home;
+	bool was_shared = !home->common->home_listeners;
+
+	lb_udp_turn_forget(l);
+	l->has_limits = l->rule->config->rate_limit.enabled || turn_counts_flows(l->rule->config);
+	l->needs_home = turn_needs_home(l);
+	home->common->home_listeners += l->needs_home;
+	if (was_shared && l->needs_home)
+		turn_gather_flows(home);
+}
+
+void lb_udp_turn_forget(struct lb_udp_listener *l)
+{
+	l->reader->common->home_listeners -= l->needs_home;
+	l->needs_home = false;
 }
 
 static struct lb_udp *turn_after(const struct lb_udp *u, uint32_t steps)
@@ -52,7 +78,7 @@ struct lb_udp_way lb_udp_turn_way(struct lb_udp *u, struct lb_udp_listener *l,
 
 	if (!u->common->lanes)
 		return (struct lb_udp_way){.to = u};
-	if (l->needs_home || lb_udp_wants_stock(u, l)) {
+	if (u->common->home_listeners || lb_udp_wants_stock(u, l)) {
 		wish = u->home;
 	} else if (!lb_udp_counts_answers(l->rule) && !l->has_limits) {
 		wish = turn_after(u->home, __atomic_load_n(&u->common->dealt, __ATOMIC_RELAXED));
@@ -88,7 +114,7 @@ static struct lb_udp *turn_next(struct lb_udp_listener *l, bool is_behind)
 		enough = 1;
 	if (l->turn.streak >= STREAK_MAX && l->turn.last && l->turn.last != u)
 		return l->turn.last;
-	if (l->turn.kept < enough || l->needs_home || lb_udp_wants_stock(u, l))
+	if (l->turn.kept < enough || u->common->home_listeners || lb_udp_wants_stock(u, l))
 		return u;
 	return turn_after(u, 1);
 }

@@ -8,14 +8,19 @@
  *
  * Under a limit the earlier client must win. There the reader keeps all new clients, and its turn
  * ends only when it has admitted them.
+ *
+ * While any listener needs the home, the home keeps the flows of all rules. It could not evict
+ * those of other shards, so their idle flows would leave that listener's clients no room.
  */
 #ifndef LB_UDP_TURN_H
 #define LB_UDP_TURN_H
 
 #include "udp/lane.h"
 
-/* Sets l->needs_home and l->has_limits by the listener's rule. */
+/* Sets l->needs_home and l->has_limits by the listener's rule, in a halt. */
 void lb_udp_turn_judge(struct lb_udp_listener *l);
+/* <l> is being closed, in a halt. */
+void lb_udp_turn_forget(struct lb_udp_listener *l);
 /* Returns the way of a datagram with <key>, which <u> has read for the rule of <l>. */
 struct lb_udp_way lb_udp_turn_way(struct lb_udp *u, struct lb_udp_listener *l,
 				  const struct lb_udp_key *key);

@@ -153,6 +153,27 @@ def test_a_client_gets_the_room_of_a_flow_that_another_worker_keeps(udp, room):
     udp.check_refused(udp.client(), "no_port" if "port_min" in room else "full")
 
 
+@ON_RELAY
+def test_a_rule_that_needs_the_last_worker_gets_the_room_of_all_idle_flows(udp):
+    udp.server()
+    d = udp.start(udp.rule(), udp={"max_flows": ROOM}, workers=4)
+    for port in range(1000, 1000 + ROOM):
+        with open_socket(udp.net, CLIENT, "0.0.0.0", port) as sock:
+            sock.settimeout(WAIT)
+            sock.sendto(b"once", (LB_ADDR[4], LISTEN))
+            sock.recv(9)
+    assert busy_workers(udp) == 4
+    udp.reload(udp.rule(), udp.rule("limited", 1, client_connection_limit=ROOM,
+                                    udp={"answers": 1, "rest_ms": 1000}))
+    time.sleep(2.6)  # after 1.5 s of silence, the next visit queues a flow
+    d.live_flows()
+    for port in range(3000, 3000 + ROOM // 2):
+        with open_socket(udp.net, CLIENT, "0.0.0.0", port) as sock:
+            sock.settimeout(WAIT)
+            sock.sendto(b"more", (LB_ADDR[4], LISTEN + 1))
+            assert sock.recv(9).endswith(b"more")
+
+
 @pytest.mark.parametrize("udp_path", [GRAFT])
 def test_the_path_of_a_rule_follows_the_flows_of_all_workers(udp):
     udp.serve(1, 6)
