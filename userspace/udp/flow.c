@@ -17,6 +17,8 @@
 #include "udp/range.h"
 
 #define VISIT_MS 1000u
+/* Regular visits fall on multiples of this, so that a worker wakes up once for many flows. */
+#define GRID_MS 20u
 /* A rest goes on in such steps while another shard may have an answer for it. */
 #define CATCH_UP_MS 5u
 #define NS_PER_MS   1000000ull
@@ -297,6 +299,8 @@ static void flow_visit(struct lb_udp_entry *e)
 	}
 	lb_udp_offload_visit(e);
 	lb_udp_evict_visit(e);
+	if (ms == VISIT_MS)
+		ms -= lb_loop_now_ms(e->udp->loop) % GRID_MS;
 	lb_timer_start(e->udp->loop, &e->timer, ms);
 }
 
