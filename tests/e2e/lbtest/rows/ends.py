@@ -158,14 +158,12 @@ def backend_goes_in_the_handshake(family, local, header, returns, s):
     address = {4: "127.0.0.1", 6: "::1"}[family] if local else BACKEND_ADDR[family]
     firewall(s, loose=0)
     s.move_backends(side)
-    s.start(backends=[{"addr": endpoint(address, PORTS[letter]), "max_connections": 1}
-                      for letter in "BA"], balance="first", proxy_protocol=header,
-            client_connection_limit=1)
+    s.start(backends=[endpoint(address, PORTS[letter]) for letter in "BA"], balance="first",
+            proxy_protocol=header, client_connection_limit=1)
     s.warm()
     outlive_the_listener(s, side, returns)
-    if not returns:
-        s.serve("B", side)
-    s.expect("B")  # its only slot is free again
+    wait_until(lambda: not s.daemon.metric("l4lb_backend_active_connections"), 5,
+               "no connection is counted")
 
 
 for name, *case in (("stops", 4, False, False, False), ("restarts", 6, False, True, True),
