@@ -59,7 +59,7 @@ static __always_inline void nat_header_begin(struct lb_graft *g, struct lb_nat_s
 		return;
 	g->leg[0].seq_shift += s->header.len;
 	backend->ack_shift -= s->header.len;
-	s->header.sends = 0;
+	s->header.sends = s->header.resets = 0;
 	s->header.backend_first = backend->seq_end;
 	s->header.narrow = backend->edge - backend->ack_max < NAT_HEADER_NARROW;
 	nat_header_guard(g, s);

@@ -19,11 +19,17 @@
 /* The daemon may be dead, so further resets pass after this time. */
 #define NAT_RESCUE_NS 1000000000ll
 
-static __always_inline bool nat_has_repeated(const struct lb_graft *g, const struct lb_nat_side *s)
+/*
+ * Counts a reset, and tells whether it may only mean that the PROXY header is lost: see
+ * nat_header_doubts(). That is ruled out on lo, and when each packet has got a reset.
+ */
+static __always_inline bool nat_may_lack_header(const struct lb_graft *g, struct lb_nat_side *s)
 {
-	__u32 header = g->leg[1].flags & LB_GRAFT_HEADER_PENDING ? s->header.len : 0;
-
-	return g->leg[0].came.payload > g->leg[0].bytes + header;
+	if (!(g->leg[1].flags & LB_GRAFT_HEADER_PENDING) || !g->leg[0].ifindex)
+		return false;
+	if (s->header.resets < 255)
+		s->header.resets++;
+	return s->header.resets < g->leg[0].came.packets;
 }
 
 /* Whether the backend's reset in <p> has to be dropped. Not static: the verifier checks it once. */
@@ -42,12 +48,12 @@ __noinline int nat_withholds_reset(const struct packet *p)
 	/* The daemon is taking the client. */
 	if (live == (LB_NAT_RECORD | LB_NAT_HELD))
 		return true;
-	if (!lb_nat_is_unanswered(g) || nat_has_repeated(g, s))
+	if (!lb_nat_is_unanswered(g) || g->leg[0].came.payload > g->leg[0].bytes)
 		return false;
 	if (live & LB_NAT_HELD)
 		return (__s64)(bpf_ktime_get_ns() - s->sent_ns) < NAT_RESCUE_NS;
 	if (live != open || c->closed || p->f.th.ack || !g->leg[1].ifindex ||
-	    bpf_ntohl(p->f.th.seq) != g->leg[1].seq_end)
+	    bpf_ntohl(p->f.th.seq) != g->leg[1].seq_end || nat_may_lack_header(g, s))
 		return false;
 	n = nat_notice_new(LB_NAT_NOTICE_HELD, entry);
 	if (!n)

@@ -171,7 +171,8 @@ struct lb_nat_header {
 	__u8 len;    /* of the header, in bytes */
 	__u8 sends;  /* segments with the header or a piece of it, up to 255 */
 	__u8 narrow; /* 1: the window of the SYN-ACK was small */
-	__u8 pad[2];
+	__u8 resets; /* that the backend has sent instead of an ACK, up to 255 */
+	__u8 pad;
 	/* The number of the backend's first byte. In the handshake: by its earlier SYN-ACK. */
 	__u32 backend_first;
 };
