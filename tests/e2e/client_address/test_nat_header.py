@@ -376,7 +376,11 @@ def test_a_backend_that_is_gone_resets_the_client(net, start, cookies, says):
             e.listener.close()
         with pytest.raises(ConnectionResetError):
             e.client.recv(1)
-    assert_on_nat(d, 1, reason="reset_by_backend")
+    # The daemon tries the backend itself, unless the client has already repeated its byte or the
+    # flow is a second old.
+    flow, = d.wait_flows(1)
+    assert (flow["carrier"], flow["reason"]) in (("-", "connect_failed"),
+                                                 ("nat", "reset_by_backend")), flow
     d.stop()
 
 
