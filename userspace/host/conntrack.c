@@ -233,8 +233,8 @@ static void conntrack_build_entry(struct request *r, const struct lb_tuple *firs
 }
 
 /*
- * Builds two requests that end an entry, if there is one. It is found as in conntrack_build_forget().
- * CLOSE_INIT makes conntrack replace it when a SYN comes, so firewall rules judge that SYN.
+ * Builds two requests that end an entry, if there is one. They find it as conntrack_build_forget()
+ * does. CLOSE_INIT makes conntrack replace it when a SYN comes, so firewall rules judge that SYN.
  */
 static void conntrack_build_close(struct request *r, const struct lb_tuple *t)
 {
