@@ -21,6 +21,8 @@ Line = dict[str, str]
 # processor. It keeps a flow that was reset for up to two seconds more.
 UNWRITTEN_S = 0.5 * PATIENCE
 RESET_S = 2
+# A dead backend returns after a second, and the next health check may take four.
+DOWN_S = 6 * PATIENCE
 # The changes during which the daemon, if there is one, accepts all new connections.
 PATH_CLOSED = ("upgrade", "failed upgrade", "kill")
 REASONS = {"client resets": "reset_by_client", "backend resets": "reset_by_backend"}
@@ -104,6 +106,9 @@ class Books:
             return "a new firewall kept its port's last connection open"
         if self._during(c.begin, c.closed, "backend dies"):
             return "a backend died before it had read a byte"
+        if self.lines.get(c.number, {}).get("reason") == "no_backend" and \
+                len(self._during(c.begin - DOWN_S, c.begin, "backend dies")) > 1:
+            return "both backends were down"
         if c.rule == "visitor" and self._during(c.begin, c.closed, "rule comes", "rule goes"):
             return "its rule was not there"
         return ""
