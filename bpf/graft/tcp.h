@@ -116,13 +116,16 @@ static __always_inline void graft_account_data(const struct packet *p, struct lb
 		graft_report(p);
 }
 
-/* A RST counts when its number is exactly what its receiver expects, or its sender sends next. */
+/*
+ * A RST counts when its number is exactly what its receiver expects, or its sender sends next.
+ * Linux also takes the number of a FIN that it already has (tcp_reset_check).
+ */
 static __always_inline void graft_account_reset(const struct packet *p, struct lb_graft_leg *leg,
 						const struct lb_graft_leg *other)
 {
 	__u32 seq = bpf_ntohl(p->f.th.seq), fin = !!(leg->flags & LB_GRAFT_FIN);
 
-	if (seq + leg->seq_shift != other->ack_max && seq != leg->seq_end + fin)
+	if (seq + leg->seq_shift != other->ack_max && seq - leg->seq_end > fin)
 		return;
 	if (!(other->flags & LB_GRAFT_RST) && graft_set_flag(leg, LB_GRAFT_RST))
 		graft_report(p);

@@ -429,7 +429,8 @@ static void a_reset_counts_where_its_receiver_or_its_sender_stands(void **state)
 		{"in the window", false, 20000, false},
 		{"far away", false, 0x80000000, false},
 		{"behind the FIN", true, 1301, true},
-		{"at the FIN", true, 1300, false},
+		{"at the FIN", true, 1300, true},
+		{"before the FIN", true, 1299, false},
 	};
 
 	sandbox_required();
