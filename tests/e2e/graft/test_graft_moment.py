@@ -13,6 +13,7 @@ import pytest
 
 from lbtest import graft
 from lbtest.daemon import ACCEPTED_WHY, rule
+from lbtest.faults import Faults
 from lbtest.grafting import LISTEN, PORT, Grafting, endpoint, sysctl
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR, Net
 from lbtest.process import run, wait_until
@@ -124,6 +125,27 @@ def test_no_graft_begins_while_the_proxy_header_is_lost(daemon, net):
             assert [f["carrier"] for f in d.live_flows()] == ["relay"]
         assert flow.server.recv(100).startswith(b"PROXY ")
         wait_until(d.grafted, 5, "the flow is grafted")
+
+
+@pytest.mark.parametrize("by", ["client", "backend"])
+def test_a_reset_just_before_the_graft_arrives_as_a_reset(daemon, net, folder, by):
+    """SO_LINGER is set between the last look at the sockets and the change."""
+    listen, backend = (LB_ADDR[4], LISTEN), (BACKEND_ADDR[4], PORT)
+    faults = Faults(folder)
+    d = daemon({"rules": [rule("r", endpoint(*listen), [endpoint(*backend)], acceleration="graft")]},
+               wrap=faults.wrap).start()
+    with graft.Site(d, listen, backend) as site:
+        faults.hold_at_linger()
+        flow = site.open()
+        first, other = (flow.client, flow.server) if by == "client" else (flow.server, flow.client)
+        try:
+            wait_until(lambda: faults.fired, 5, "the graft is about to begin")
+            graft.reset(first)
+        finally:
+            faults.disarm()
+        graft.wait_reset(other, 2)
+    line, = d.wait_flows(1, "r")
+    assert (line["carrier"], line["reason"]) == ("graft", f"reset_by_{by}")
 
 
 @contextlib.contextmanager

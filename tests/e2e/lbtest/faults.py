@@ -23,6 +23,7 @@ CALLS = {
 }
 # Calls that are only counted: call -> its number in faults.c
 _COUNTED = {"sendto": 7}
+_LINGER = 8  # its number in faults.c
 # Calls that the library sees: a sanitizer replaces malloc() by its own.
 SEEN = [call for call in CALLS if not (SAN and call == "malloc")]
 
@@ -63,6 +64,10 @@ class Faults:
         self.call = call
         self.error = os.strerror(error)
         self._write(number, n, error)
+
+    def hold_at_linger(self):
+        """The next thread that sets SO_LINGER waits until disarm(), as if it had lost its CPU."""
+        self._write(_LINGER, 1, 0)
 
     def disarm(self):
         """Ends the injection. Whether the call has failed."""

@@ -7,6 +7,8 @@
  *
  * If $LB_REFUSED_PROGRAM names a BPF program, the kernel seems to refuse it each time, as its
  * verifier does with programs that are too large.
+ *
+ * CALL_LINGER does not fail. The thread waits in it until the test lets it go on.
  */
 #include <dlfcn.h>
 #include <errno.h>
@@ -34,6 +36,7 @@ enum call {
 	CALL_BPF,
 	CALL_SETSOCKOPT,
 	CALL_SENDTO,
+	CALL_LINGER, /* setsockopt(SO_LINGER) */
 };
 
 struct control {
@@ -111,6 +114,9 @@ ssize_t sendto(int fd, const void *data, size_t size, int flags, const struct so
 
 int setsockopt(int fd, int level, int name, const void *value, socklen_t len)
 {
+	if (level == SOL_SOCKET && name == SO_LINGER && fails(CALL_LINGER))
+		while (atomic_load(&control->call) == CALL_LINGER)
+			usleep(1000);
 	return fails(CALL_SETSOCKOPT) ? -1 : real_setsockopt(fd, level, name, value, len);
 }
 

@@ -302,6 +302,7 @@ void lb_carrier_leg_failed(struct lb_pair *p, unsigned int i)
 {
 	socklen_t len = sizeof(p->error);
 
-	(void)getsockopt(p->leg[i].watch.fd, SOL_SOCKET, SO_ERROR, &p->error, &len);
+	if (!p->error)
+		(void)getsockopt(p->leg[i].watch.fd, SOL_SOCKET, SO_ERROR, &p->error, &len);
 	p->end(p, lb_carrier_reset_reason(i), false);
 }

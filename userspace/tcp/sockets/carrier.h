@@ -316,6 +316,7 @@ struct lb_pair {
 		} debt[2];
 		uint8_t probes; /* how often probes were sent */
 		uint8_t events; /* of the pair while it was not proven; wraps around */
+		uint8_t failed; /* in SPLIT: 1 + the leg whose socket has reported an error, or 0 */
 		bool placed;    /* <in> and <out> are known */
 	} graft;
 };

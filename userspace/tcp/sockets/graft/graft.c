@@ -190,6 +190,18 @@ bool lb_graft_split(struct lb_pair *p, const struct lb_graft_flight f[2])
 	return true;
 }
 
+/*
+ * Notes why a call on leg <i>'s socket has failed. A socket reports its error once: no event
+ * follows, and recv(2) then returns 0 as it does after a FIN.
+ */
+static void graft_note_error(struct lb_pair *p, unsigned int i)
+{
+	if (errno == EAGAIN || errno == EINTR || p->graft.failed)
+		return;
+	p->error = errno;
+	p->graft.failed = (uint8_t)(i + 1);
+}
+
 /* Writes the held bytes of direction <d>. True when the sink took all of them. */
 static bool graft_flush(struct lb_pair *p, unsigned int d)
 {
@@ -199,8 +211,10 @@ static bool graft_flush(struct lb_pair *p, unsigned int d)
 		ssize_t n = send(p->leg[d ^ 1].watch.fd, dir->held + dir->held_at,
 				 dir->held_end - dir->held_at, MSG_NOSIGNAL);
 
-		if (n < 0)
-			return false; /* EAGAIN, or an error that makes an event of its own */
+		if (n < 0) {
+			graft_note_error(p, d ^ 1);
+			return false;
+		}
 		dir->bytes += (uint64_t)n;
 		dir->held_at += (uint32_t)n;
 		if (dir->held_at == dir->held_end)
@@ -236,12 +250,16 @@ static bool graft_pass_urgent(struct lb_pair *p, unsigned int d)
 	bool refused = false, urgent;
 	ssize_t n;
 
-	while ((n = lb_urgent_is_next(source, &urgent)) == 1 && urgent && !refused) {
+	while ((n = lb_urgent_is_next(source, &urgent)) == 1 && urgent) {
 		/* Before the byte can be acknowledged: see graft_move_late(). */
 		(void)graft_catch_up(p, d);
-		if (lb_urgent_move(source, p->leg[d ^ 1].watch.fd, &refused) > 0 && !refused)
-			p->dir[d].bytes++;
+		n = lb_urgent_move(source, p->leg[d ^ 1].watch.fd, &refused);
+		if (n <= 0 || refused)
+			break;
+		p->dir[d].bytes++;
 	}
+	if (n < 0 || refused)
+		graft_note_error(p, d ^ refused);
 	return n >= 0 && !refused;
 }
 
@@ -257,7 +275,9 @@ static int graft_move_late(struct lb_pair *p, unsigned int d)
 			return 0;
 		n = recv(p->leg[d].watch.fd, p->env->scratch, LATE_BYTES, 0);
 		if (n < 0)
-			return 0; /* empty, or an error that makes an event of its own */
+			graft_note_error(p, d);
+		if (n < 0 || (n == 0 && p->graft.failed))
+			return 0;
 		if (n == 0) {
 			dir->eof = true;
 			break;
@@ -268,8 +288,10 @@ static int graft_move_late(struct lb_pair *p, unsigned int d)
 		 */
 		(void)graft_catch_up(p, d);
 		sent = send(p->leg[d ^ 1].watch.fd, p->env->scratch, (size_t)n, MSG_NOSIGNAL);
-		if (sent < 0)
+		if (sent < 0) {
+			graft_note_error(p, d ^ 1);
 			sent = 0;
+		}
 		dir->bytes += (uint64_t)sent;
 		if (sent < n && lb_carrier_hold(dir, p->env->scratch + sent, (uint32_t)(n - sent)))
 			return -ENOMEM;
@@ -433,6 +455,19 @@ static bool graft_is_stalled(struct lb_pair *p, unsigned int i)
 	return is.in_vain >= IN_VAIN_MAX;
 }
 
+/* Ends a pair whose socket on leg <i> has failed. */
+static void graft_fail(struct lb_pair *p, unsigned int i)
+{
+	/*
+	 * The flow ended before our sockets were closed. Then a new connection with the same
+	 * addresses got an answer from them and reset them. That is not how this flow ended.
+	 */
+	if (lb_graft_has_ended(lb_grafts_entry(p)))
+		graft_end_early(p);
+	else
+		lb_carrier_leg_failed(p, i);
+}
+
 static void graft_event(struct lb_pair *p, unsigned int leg, uint32_t events)
 {
 	bool settled;
@@ -440,15 +475,7 @@ static void graft_event(struct lb_pair *p, unsigned int leg, uint32_t events)
 	if (graft_finished(p, events))
 		return;
 	if (events & EPOLLERR) {
-		/*
-		 * The flow ended before our sockets were closed. Then a new connection with the
-		 * same addresses got an answer from them and reset them. That is not how this flow
-		 * ended.
-		 */
-		if (lb_graft_has_ended(lb_grafts_entry(p)))
-			graft_end_early(p);
-		else
-			lb_carrier_leg_failed(p, leg);
+		graft_fail(p, leg);
 		return;
 	}
 	for (unsigned int d = 0; d < 2; d++) {
@@ -458,6 +485,10 @@ static void graft_event(struct lb_pair *p, unsigned int leg, uint32_t events)
 			return;
 		}
 		lb_graft_socket_acknowledge(p->leg[d].watch.fd); /* G9 */
+	}
+	if (p->graft.failed) {
+		graft_fail(p, p->graft.failed - 1u);
+		return;
 	}
 	settled = lb_loop_now_ns(p->env->loop) - p->graft.since_ns >= SETTLE_NS;
 	if (settled && graft_owe_nothing(p))
