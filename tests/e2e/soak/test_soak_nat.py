@@ -122,7 +122,9 @@ def test_the_books_are_right_after_everything_has_changed(net, traffic, operator
     tell(books)
     faults += books.faults
     (folder / "faults").write_text("\n".join(faults))
-    assert not faults, "\n".join([f"{len(faults)} faults, all in {folder}/faults:", *faults[:10]])
+    if faults:  # a traceback would print every connection, which takes minutes
+        pytest.fail("\n".join([f"{len(faults)} faults, all in {folder}/faults:", *faults[:10]]),
+                    pytrace=False)
     good = [c for c in traffic.connections if not c.failed]
     assert {(c.kind, c.rule) for c in good} >= {(kind, r) for kind in KINDS for r in ("v4", "v6")}
     # The network loses one reset in twenty.

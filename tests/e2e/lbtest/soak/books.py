@@ -109,7 +109,7 @@ class Books:
         if self.lines.get(c.number, {}).get("reason") == "no_backend" and \
                 len(self._during(c.begin - DOWN_S, c.begin, "backend dies")) > 1:
             return "both backends were down"
-        if c.rule == "visitor" and self._during(c.begin, c.closed, "rule comes", "rule goes"):
+        if c.rule == "visitor" and self._during(c.planned, c.closed, "rule comes", "rule goes"):
             return "its rule was not there"
         return ""
 

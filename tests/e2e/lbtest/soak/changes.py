@@ -128,16 +128,27 @@ class Operator:
             self._wait_failed(new.spawn())
 
     def reload_during_upgrade(self) -> None:
-        """The reload makes the upgrade fail, when the new daemon has begun to load its programs."""
-        new = takeover.successor(self.d)
+        """
+        The reload makes the upgrade fail, when the new daemon has begun to load its programs. On a
+        busy machine the signal may come too late, and then this is an ordinary upgrade.
+        """
+        old, new = self.d, takeover.successor(self.d)
         with self._noted("failed upgrade"):
             new.spawn()
             wait_until(lambda: "sockmap" in new.log, 60, "it has the tables", every=0.001)
             new.process.signal(signal.SIGSTOP)
-            self.d.process.signal(signal.SIGHUP)
-            time.sleep(0.1)
+            old.process.signal(signal.SIGHUP)
+            wait_until(lambda: old.count_log(f"process {new.pid}( has failed|,.*has taken over)"),
+                       60, "the upgrade is decided")
             new.process.signal(signal.SIGCONT)
-            self._wait_failed(new)
+            if old.count_log(f"process {new.pid} has failed"):
+                self._wait_failed(new)
+                return
+            self.d = new
+            self.daemons.append(new)
+            new.wait_ready()
+        self.changes[-1] = self.changes[-1]._replace(what="upgrade")
+        takeover.wait_ended(old, HUNG_S)
 
     def _wait_failed(self, new: Daemon) -> None:
         assert new.process.wait(60) == 3, new.log
@@ -186,3 +197,5 @@ class Operator:
                     if step.__name__ not in without:
                         step()
             first = False
+        if self.traffic.visitors:  # its listeners would count as left open
+            self.add_or_remove_rule()

@@ -72,6 +72,7 @@ class Connection:
     ending: str
     rounds: list[tuple[int, int]] = field(repr=False)  # bytes of each request and of its answer
     pause: float = 0  # seconds between two rounds
+    planned: float = field(default_factory=time.time)  # a busy event loop begins much later
     begin: float = 0
     connected: float = 0
     backend_port: int = 0  # 0: no backend has read its number
