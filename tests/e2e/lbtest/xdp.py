@@ -5,6 +5,7 @@ TC. So each test asserts a counter of XDP: see forwards().
 """
 import contextlib
 import itertools
+import json
 from pathlib import Path
 
 from . import cards, lane as lanes
@@ -115,6 +116,12 @@ def tcp_counters(net, side):
     """{name: count} of the line TcpExt in a namespace's netstat."""
     names, values = net.call(side, Path("/proc/thread-self/net/netstat").read_text).splitlines()[:2]
     return dict(zip(names.split()[1:], map(int, values.split()[1:])))
+
+
+def ring_drops(net, side):
+    """Frames to and from a peer that found no room in the ring of a veth, which holds 256."""
+    counts = json.loads(net.ip(side, "-j -s link show eth0").stdout)[0]["stats64"]
+    return counts["rx"]["dropped"] + counts["tx"]["dropped"]
 
 
 # --- what a daemon says about XDP ---------------------------------------------------------------

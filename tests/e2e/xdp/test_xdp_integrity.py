@@ -76,9 +76,11 @@ class Counts:
         self.now, self.mishaps = self.before, self._mishaps()
 
     def _mishaps(self):
-        peers = [xdps.tcp_counters(self.daemon.net, side) for side in (CLIENT, BACKEND)]
-        return sum(peer[name] for peer in peers
-                   for name in ("TCPTimeouts", "TCPZeroWindowDrop", "TCPRcvQDrop"))
+        net, sides = self.daemon.net, (CLIENT, BACKEND)
+        peers = [xdps.tcp_counters(net, side) for side in sides]
+        return sum(xdps.ring_drops(net, side) for side in sides) + \
+            sum(peer[name] for peer in peers
+                for name in ("TCPTimeouts", "TCPZeroWindowDrop", "TCPRcvQDrop"))
 
     def peers_have_missed_segments(self):
         return self._mishaps() > self.mishaps
@@ -99,8 +101,8 @@ def assert_forwarded(counts, path, test):
         return  # the test was skipped
     forwarded, told = counts.of("l4lb_xdp_packets_total"), xdps.describe(counts.daemon)
     needed = (counts.of("l4lb_carrier_bytes_total", carrier=path) - flows * FIRST_BYTES) / SEGMENT
-    # Losses look like frames that XDP could not send, so the daemon tries TC. A receiver without
-    # memory drops segments too, but then TC does no better, and the pair must not fail.
+    # Losses look like frames that XDP could not send, so the daemon tries TC. A full ring or a
+    # receiver without memory drops segments too, but TC does no better, and the pair must not fail.
     doubted = sum(counts.of("l4lb_xdp_passed_total", what=what) for what in ("flow", "pair"))
     stalled = "stalled" in test  # such a flow is tried at TC too
     assert lossy or stalled or not doubted or counts.peers_have_missed_segments(), told
