@@ -159,11 +159,11 @@ static void metrics_udp_kernel(const struct lb_udp_program *program, FILE *out)
 static void metrics_udp_assisted(const struct lb_udp_report *r, FILE *out)
 {
 	lb_metric_head(out, LB_METRIC_UDP_ASSISTED);
-	for (uint32_t i = 0; i < r->assistants_count; i++) {
+	for (uint32_t i = 0; i < r->others_count; i++) {
 		char worker[16];
 
-		snprintf(worker, sizeof(worker), "%u", r->first_assistant + i);
-		lb_metric_sample(out, LB_METRIC_UDP_ASSISTED, r->assisted[i], worker);
+		snprintf(worker, sizeof(worker), "%u", r->first_other + i);
+		lb_metric_sample(out, LB_METRIC_UDP_ASSISTED, r->sent[i], worker);
 	}
 }
 
@@ -181,7 +181,7 @@ static void metrics_udp(const struct lb_udp *udp, FILE *out)
 	metrics_single(out, LB_METRIC_UDP_FLOWS, r.entries);
 	metrics_single(out, LB_METRIC_UDP_FLOWS_MAX, r.entries_max);
 	metrics_single(out, LB_METRIC_UDP_PORTS, r.ports);
-	if (r.assistants_count)
+	if (r.others_count)
 		metrics_udp_assisted(&r, out);
 	if (r.program)
 		metrics_udp_kernel(r.program, out);

@@ -24,7 +24,7 @@ static void report_add(struct lb_udp_report *r, const struct lb_udp *u)
 	for (size_t i = 0; i < LB_CARRIER_MAX_; i++)
 		r->on_path[i] += lb_count_read(&u->on_path[i]);
 	if (u != u->home)
-		r->assisted[r->assistants_count++] = lb_count_read(&u->sent);
+		r->sent[r->others_count++] = lb_count_read(&u->sent);
 }
 
 struct lb_udp_report lb_udp_report(const struct lb_udp *u)
@@ -37,7 +37,7 @@ struct lb_udp_report lb_udp_report(const struct lb_udp *u)
 		.entries_max = meta->entries,
 		.ports = lb_count_read(&u->opts.fds->ports),
 		.program = u->opts.program,
-		.first_assistant = u->opts.first_other,
+		.first_other = u->opts.first_other,
 	};
 
 	lb_udp_for_each_shard (s, u)

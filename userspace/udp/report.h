@@ -15,9 +15,9 @@ struct lb_udp_report {
 	uint64_t on_path
 		[LB_CARRIER_MAX_]; /* open flows, by their path when they were last counted */
 	uint64_t dropped[LB_UDP_DROP_MAX_];
-	/* The datagrams that each worker but the last has sent, from <first_assistant> on. */
-	uint64_t assisted[LB_UDP_SHARDS_MAX - 1];
-	uint32_t first_assistant, assistants_count;
+	/* The datagrams that each worker but the last has sent, from <first_other> on. */
+	uint64_t sent[LB_UDP_SHARDS_MAX - 1];
+	uint32_t first_other, others_count;
 	const struct lb_udp_program *program; /* has further counters; may be NULL */
 };
 
