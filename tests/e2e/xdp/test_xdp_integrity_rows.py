@@ -26,7 +26,8 @@ LONG_ROWS = {
              "ban_of_an_open_connection", "without_tcp_timestamps", "without_tcp_window_scaling",
              "backends_are_asked_for_ecn", "fragments_of_the_client_come_later",
              "the_last_acknowledgement_is_lost", "kill_resets_the_client",
-             "retransmissions_to_a_dead_host_are_no_activity", *outages.table],
+             "retransmissions_to_a_dead_host_are_no_activity", "a_backend_stops_in_the_handshake",
+             *outages.table],
     "graft": ["proxy_protocol_v2", "accept_proxy_protocol", "source_client", "idle_ms",
               "half_closed_ms", "acl_cut_existing", "fragments_of_the_backend_come_later"]}
 

@@ -137,10 +137,12 @@ def a_stop_while_the_clients_ack_is_under_way(s):
     assert client.echo() == "reset"
 
 
-def outlive_the_listener(s, side, returns):
+def outlive_the_listener(s, side, returns, upgrades=False):
     """B closes its listener while the client's ACK is under way."""
     chain(s, CLIENT, "output", "tcp flags == ack drop")
     client = s.connect(asks=False)
+    if upgrades:
+        s.upgrade()
     s.servers["B"].close()
     if returns:
         s.serve("B", side)
@@ -153,22 +155,26 @@ def outlive_the_listener(s, side, returns):
     assert s.acceleration != "auto" or s.line_of(client)["why"] == "retry"
 
 
-def backend_goes_in_the_handshake(family, local, header, returns, s):
+def backend_goes_in_the_handshake(s, family=4, local=False, returns=False, upgrades=False, **keys):
     s.family, side = family, LB if local else BACKEND
     address = {4: "127.0.0.1", 6: "::1"}[family] if local else BACKEND_ADDR[family]
     firewall(s, loose=0)
     s.move_backends(side)
     s.start(backends=[endpoint(address, PORTS[letter]) for letter in "BA"], balance="first",
-            proxy_protocol=header, client_connection_limit=1)
+            client_connection_limit=1, **keys)
     s.warm()
-    outlive_the_listener(s, side, returns)
+    s.expect("B")
+    outlive_the_listener(s, side, returns, upgrades)
     wait_until(lambda: not s.daemon.metric("l4lb_backend_active_connections"), 5,
                "no connection is counted")
 
 
-for name, *case in (("stops", 4, False, False, False), ("restarts", 6, False, True, True),
-                    ("on_this_host_stops", 4, True, True, False)):
-    row(functools.partial(backend_goes_in_the_handshake, *case),
+for name, case in {"stops": {},
+                   "restarts": {"family": 6, "returns": True, "proxy_protocol": True},
+                   "on_this_host_stops": {"local": True, "proxy_protocol": True},
+                   "that_sees_the_client_stops": {"source": "client"},
+                   "stops_after_an_upgrade": {"upgrades": True}}.items():
+    row(functools.partial(backend_goes_in_the_handshake, **case),
         f"a_backend_{name}_in_the_handshake")
 
 
