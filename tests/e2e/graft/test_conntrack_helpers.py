@@ -7,6 +7,7 @@ import pytest
 
 from lbtest import udp as udps
 from lbtest.daemon import rule
+from lbtest.grafting import conntrack_lines
 from lbtest.net import BACKEND, BACKEND_ADDR, LB, LB_ADDR, Net
 from lbtest.process import PATIENCE, wait_until
 
@@ -67,6 +68,24 @@ def test_the_firewall_admits_the_data_connections_of_ftp(daemon, net, accelerati
         wait_until(lambda: kept() == listen[:1] * SESSIONS, 10, lambda: str(d.live_flows()))
         transfer(*control, FIRST + SESSIONS)
         assert d.count_log("conntrack helper") == 1
+
+
+def test_the_entry_of_a_related_connection_ends_with_it(daemon, net):
+    """Otherwise it would count against the client in `ct count`."""
+    def is_open():
+        return any("ESTABLISHED" in line and f"sport={own} dport={FIRST} " in line
+                   for line in conntrack_lines(net))
+    listen = [f"{LB_ADDR[4]}:{ports}" for ports in (CONTROL, DATA)]
+    with net.nft(LB, firewall("input", "ftp", "tcp", CONTROL)), contextlib.ExitStack() as stack:
+        d = daemon({"acceleration": "graft", "rules": [rule("ftp", listen, [BACKEND_ADDR[4]])]})
+        d.start()
+        client, server = connect(net, stack, CONTROL)
+        say(server, client, f"229 Entering Extended Passive Mode (|||{FIRST}|)")
+        with contextlib.ExitStack() as data:
+            own = connect(net, data, FIRST)[0].getsockname()[1]
+            wait_until(d.grafted, 10, lambda: str(d.live_flows()))
+            assert is_open()
+        wait_until(lambda: not is_open(), 5, "its entry has ended")
 
 
 @pytest.mark.parametrize("udp_path", ["graft"])

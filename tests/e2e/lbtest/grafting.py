@@ -118,6 +118,13 @@ class Grafting:
 # --- settings and links of all hosts ------------------------------------------------------------
 
 
+def conntrack_lines(net):
+    """The load balancer's table of connections. Its rules must have loaded conntrack."""
+    if not Path("/proc/net/nf_conntrack").exists():
+        pytest.skip("this kernel does not list connections: CONFIG_NF_CONNTRACK_PROCFS")
+    return run(*net.inside(LB), "cat", "/proc/net/nf_conntrack").stdout.splitlines()
+
+
 def sysctl(net, side, name, value=None):
     """Returns the value of a sysctl and, with <value>, sets a new one."""
     command = (*net.inside(side), "sysctl", "-n")

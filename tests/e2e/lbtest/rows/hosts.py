@@ -11,14 +11,13 @@ import socket
 import sys
 import threading
 import time
-from pathlib import Path
 
 import pytest
 
 from .. import devices, filters, hosts
 from ..acceptor import Acceptor
 from ..filters import firewall, nft
-from ..grafting import LB_BACK_ADDR, SYN, segment
+from ..grafting import LB_BACK_ADDR, SYN, conntrack_lines, segment
 from ..hosts import CONTAINER, SERVICE
 from ..net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from ..process import wait_until
@@ -389,9 +388,7 @@ def rate_limit_is_reached_during_the_handshakes(s):
 
 def open_entries(s, state=""):
     """Conntrack's entries that count as connections: (source, its port, target port)."""
-    if not Path("/proc/net/nf_conntrack").exists():
-        pytest.skip("this kernel does not list connections: CONFIG_NF_CONNTRACK_PROCFS")
-    lines = s.run("cat /proc/net/nf_conntrack").splitlines()
+    lines = conntrack_lines(s.net)
     found = [re.search(r"src=(\S+) dst=\S+ sport=(\d+) dport=(\d+)", line) for line in lines
              if " tcp " in line and state in line and not re.search("TIME_WAIT|CLOSE ", line)]
     return {(m[1], int(m[2]), int(m[3])) for m in found}
