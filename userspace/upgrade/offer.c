@@ -12,6 +12,7 @@
 
 #include <errno.h>
 #include <poll.h>
+#include <signal.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -90,15 +91,36 @@ static void offer_hang_up(struct lb_takeover_offer *o)
 	o->keeps_count = 0;
 }
 
+static struct ucred offer_peer_of(int fd)
+{
+	struct ucred peer = {.uid = (uid_t)-1};
+	socklen_t len = sizeof(peer);
+
+	(void)getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &len);
+	return peer;
+}
+
+/* Kills the other daemon, if it is a process of our PID namespace that has named itself. */
+static bool offer_kill(const struct lb_takeover_offer *o)
+{
+	pid_t pid = offer_peer_of(o->peer).pid;
+
+	if (pid <= 0 || pid != o->them.pid || kill(pid, SIGKILL))
+		return false;
+	lb_warn("takeover: process %d is killed, because it still holds the tables of flows", pid);
+	return true;
+}
+
 /*
  * Waits until the other daemon has closed the connection, which it does last. It learns of the
- * failure only at its commit. Until then it writes to the tables, and would close the path `nat`.
+ * failure only at its commit. Until then it writes to the tables, replaces our programs, and would
+ * close the path `nat`. So it must not outlast the wait.
  */
 static void offer_wait_for_close(const struct lb_takeover_offer *o)
 {
 	struct pollfd closed = {.fd = o->peer, .events = POLLRDHUP};
 
-	if (!shutdown(o->peer, SHUT_WR))
+	if (!shutdown(o->peer, SHUT_WR) && !poll(&closed, 1, LET_GO_MS) && offer_kill(o))
 		(void)poll(&closed, 1, LET_GO_MS);
 }
 
@@ -259,15 +281,6 @@ static bool offer_loses_grafts(const struct lb_takeover_offer *o)
 
 	return !o->them.knows_chunks && t &&
 	       1u << lb_graft_table_chunk_bits(t) < lb_graft_table_entries(t);
-}
-
-static struct ucred offer_peer_of(int fd)
-{
-	struct ucred peer = {.uid = (uid_t)-1};
-	socklen_t len = sizeof(peer);
-
-	(void)getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &len);
-	return peer;
 }
 
 static void offer_on_hello(struct lb_takeover_offer *o)

@@ -88,6 +88,22 @@ def test_a_reload_during_an_upgrade_cuts_no_flow_and_keeps_the_path(net, start, 
         assert_path_is_open(net, d)
 
 
+def test_a_new_daemon_that_outlasts_its_failed_upgrade_is_killed(net, start, serve, successor):
+    """It would go on with its start, and take programs and flows from the daemon that serves."""
+    serve(kind=echoes)
+    d = start(nat_rule([addr()]))
+    with talk(net) as client:
+        new = successor(d).spawn()
+        wait_until(lambda: "sockmap" in new.log, 60, "the old daemon stands still", every=0.001)
+        new.process.signal(signal.SIGSTOP)
+        d.process.signal(signal.SIGHUP)
+        wait_until(lambda: d.count_log("is in force"), 20, "the reload is done")
+        assert new.process.wait(5) == -signal.SIGKILL, new.log
+        new.forget()
+        echo(client, 1000)
+        assert_path_is_open(net, d)
+
+
 def test_a_start_that_fails_at_its_last_step_cuts_no_flow(net, start, serve):
     """The workers run already when the admin socket cannot be opened."""
     serve(kind=echoes)

@@ -138,9 +138,10 @@ class Operator:
             wait_until(lambda: "sockmap" in new.log, 60, "it has the tables", every=0.001)
             new.process.signal(signal.SIGSTOP)
             old.process.signal(signal.SIGHUP)
+            time.sleep(0.1)
+            new.process.signal(signal.SIGCONT)
             wait_until(lambda: old.count_log(f"process {new.pid}( has failed|,.*has taken over)"),
                        60, "the upgrade is decided")
-            new.process.signal(signal.SIGCONT)
             if old.count_log(f"process {new.pid} has failed"):
                 self._wait_failed(new)
                 return
@@ -151,7 +152,7 @@ class Operator:
         takeover.wait_ended(old, HUNG_S)
 
     def _wait_failed(self, new: Daemon) -> None:
-        assert new.process.wait(60) == 3, new.log
+        assert new.process.wait(60) == 3 or self.d.count_log(f"{new.pid} is killed"), new.log
         new.forget()
         wait_until(lambda: self.d.count_log(f"process {new.pid} has failed"), 10, "it serves on")
 
