@@ -132,8 +132,8 @@ def test_a_reset_just_before_the_graft_arrives_as_a_reset(daemon, net, folder, b
     """SO_LINGER is set between the last look at the sockets and the change."""
     listen, backend = (LB_ADDR[4], LISTEN), (BACKEND_ADDR[4], PORT)
     faults = Faults(folder)
-    d = daemon({"rules": [rule("r", endpoint(*listen), [endpoint(*backend)], acceleration="graft")]},
-               wrap=faults.wrap).start()
+    grafted = rule("r", endpoint(*listen), [endpoint(*backend)], acceleration="graft")
+    d = daemon({"rules": [grafted]}, wrap=faults.wrap).start()
     with graft.Site(d, listen, backend) as site:
         faults.hold_at_linger()
         flow = site.open()
