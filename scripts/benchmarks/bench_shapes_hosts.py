@@ -148,5 +148,6 @@ SHAPES = {
                        "filter bwlim-out down default-limit 400000000 default-period 100ms",
                        "tcp-request content set-bandwidth-limit down"))),
     # A slice outlasts the rest of a port, as in bench_turns.
-    "udp": Shape("UDP, against nginx", udp=True, loads=("new",), slice_seconds=1.3, rounds=8),
+    # Conntrack keeps each flow for 30 s, so more rounds would fill a table of the default size.
+    "udp": Shape("UDP, against nginx", udp=True, loads=("new",), slice_seconds=1.3, rounds=6),
 }
