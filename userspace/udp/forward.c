@@ -392,13 +392,13 @@ static uint32_t forward_read(struct lb_udp_listener *l, uint32_t most)
 	}
 	__atomic_store_n(&l->is_being_read, false, __ATOMIC_SEQ_CST);
 	if (!l->has_limits)
-		lb_udp_turn_pass(l, count == LB_UDP_BATCH);
+		lb_udp_turn_pass(l, count);
 	lb_udp_wake_others(u);
 	for (uint32_t i = 0; i < count; i++)
 		if (own[i].listener)
 			forward_question(u, &own[i], &batch[i]);
 	if (l->has_limits)
-		lb_udp_turn_pass(l, count == LB_UDP_BATCH);
+		lb_udp_turn_pass(l, count);
 	return count;
 }
 

@@ -8,9 +8,10 @@
 #include "udp/nat/prepare.h"
 #include "udp/shard.h"
 
-/* A shard's turn ends when it has kept so many new clients, or so few and is behind. */
-#define KEPT_MAX    256u
-#define KEPT_BEHIND (LB_UDP_BATCH / 2)
+/* A shard's turn ends when it has kept so many new clients. */
+#define KEPT_MAX 256u
+/* So many are enough after a batch of this size: the next shard reads while this one sends. */
+#define KEPT_BUSY 8u
 /* A shard that has got so many datagrams in a row reads the listener itself. */
 #define STREAK_MAX 32u
 
@@ -105,9 +106,9 @@ static void turn_on_letter(struct lb_udp *u, struct lb_udp_letter *letter)
 	lb_udp_listener_watch(letter->listener);
 }
 
-static struct lb_udp *turn_next(struct lb_udp_listener *l, bool is_behind)
+static struct lb_udp *turn_next(struct lb_udp_listener *l, uint32_t batch)
 {
-	uint32_t enough = is_behind ? KEPT_BEHIND : KEPT_MAX;
+	uint32_t enough = batch >= KEPT_BUSY ? KEPT_BUSY : KEPT_MAX;
 	struct lb_udp *u = l->reader;
 
 	if (l->has_limits && !lb_udp_counts_answers(l->rule))
@@ -119,9 +120,9 @@ static struct lb_udp *turn_next(struct lb_udp_listener *l, bool is_behind)
 	return turn_after(u, 1);
 }
 
-void lb_udp_turn_pass(struct lb_udp_listener *l, bool is_behind)
+void lb_udp_turn_pass(struct lb_udp_listener *l, uint32_t batch)
 {
-	struct lb_udp *u = l->reader, *to = turn_next(l, is_behind);
+	struct lb_udp *u = l->reader, *to = turn_next(l, batch);
 
 	if (to == u || u->common->is_halted)
 		return;

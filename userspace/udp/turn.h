@@ -27,10 +27,10 @@ struct lb_udp_way lb_udp_turn_way(struct lb_udp *u, struct lb_udp_listener *l,
 /* The reader of <l> has read a datagram that goes <way>. */
 void lb_udp_turn_note(struct lb_udp_listener *l, const struct lb_udp_way *way);
 /*
- * Lets another shard read <l> if that is due. <is_behind>: the last batch was full. Only from the
- * event of <l>, after which the caller is not its reader any more.
+ * Lets another shard read <l> if that is due. <batch>: the messages that were just read. Only from
+ * the event of <l>, after which the caller is not its reader any more.
  */
-void lb_udp_turn_pass(struct lb_udp_listener *l, bool is_behind);
+void lb_udp_turn_pass(struct lb_udp_listener *l, uint32_t batch);
 /* Makes the home the reader of all listeners, in a halt. */
 void lb_udp_turns_recall(struct lb_udp *home);
 
