@@ -149,5 +149,5 @@ SHAPES = {
                        "tcp-request content set-bandwidth-limit down"))),
     # A slice outlasts the rest of a port, as in bench_turns.
     # Conntrack keeps each flow for 30 s, so more rounds would fill a table of the default size.
-    "udp": Shape("UDP, against nginx", udp=True, loads=("new",), slice_seconds=1.3, rounds=6),
+    "udp": Shape("UDP, against nginx", udp=True, loads=("new",), slice_seconds=1.1, rounds=6),
 }
