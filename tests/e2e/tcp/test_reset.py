@@ -4,13 +4,18 @@ When one end resets the connection, the other end sees a reset, never a FIN: a F
 truncated data look complete. That includes killed and stopped backends, and sockets that `ss -K`
 destroys.
 """
+import contextlib
+import socket
+import threading
 import time
 
 import pytest
 
-from lbtest import lane as lanes
+from lbtest import graft, lane as lanes
+from lbtest.daemon import rule
+from lbtest.grafting import LISTEN, PORT, endpoint
 from lbtest.lane import SETTLED
-from lbtest.net import LB
+from lbtest.net import BACKEND, BACKEND_ADDR, LB, LB_ADDR
 from lbtest.process import wait_until
 from lbtest.scenarios import reset, scenarios_of
 
@@ -69,3 +74,28 @@ def test_a_socket_destroyed_from_outside_resets_both_ends(lane, leg, reason, loa
         exchange.finish()
     exchange.assert_peers_content()
     exchange.assert_ends(reason)
+
+
+def test_a_reset_in_the_middle_of_a_splice_is_no_fin(daemon, net):
+    """The backend's host answers a segment at once, so the reset comes while the call sends."""
+    def drain(server):
+        with contextlib.suppress(OSError):
+            while server.recv(1 << 20):
+                pass
+    listen, backend = (LB_ADDR[4], LISTEN), (BACKEND_ADDR[4], PORT)
+    relayed = rule("r", endpoint(*listen), [endpoint(*backend)], acceleration="relay")
+    d, flows = daemon({"rules": [relayed]}).start(), 20
+    with graft.Site(d, listen, backend) as site:
+        for number in range(flows):
+            flow = site.open()
+            reader = threading.Thread(target=drain, args=(flow.server,), daemon=True)
+            reader.start()
+            abort = (f"chain c {{ type filter hook input priority 0; tcp dport {PORT} "
+                     f"quota over {3000 + 50 * number} kbytes reject with tcp reset; }}")
+            # After a FIN the error would be EPIPE.
+            with net.nft(BACKEND, abort), pytest.raises(ConnectionResetError):
+                flow.client.sendall(bytes(64 << 20))
+            flow.server.shutdown(socket.SHUT_RD)
+            reader.join()
+            graft.reset(flow.server)
+    assert {line["error"] for line in d.wait_flows(flows, "r")} == {"ECONNRESET"}

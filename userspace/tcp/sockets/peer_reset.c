@@ -6,6 +6,9 @@
 #include "tcp/sockets/peer_reset.h"
 
 #include <linux/sockios.h>
+#include <linux/tcp.h>
+#include <netinet/in.h>
+#include <string.h>
 #include <sys/ioctl.h>
 #include <sys/socket.h>
 
@@ -28,6 +31,24 @@ void lb_peer_reset_begin(struct lb_pair *p, unsigned int i)
 		.leg = (uint8_t)i,
 		.since_ns = lb_loop_now_ns(p->env->loop),
 	};
+}
+
+/* Once all is read, TCP_INQ reports one more byte if a FIN has come (tcp_inq_hint). */
+int lb_peer_reset_true_error(const struct lb_leg *leg, int error)
+{
+	_Alignas(struct cmsghdr) char control[CMSG_SPACE(sizeof(int))];
+	struct msghdr m = {.msg_control = control, .msg_controllen = sizeof(control)};
+	const struct cmsghdr *c;
+	int left = 1;
+
+	if (error != EPIPE ||
+	    setsockopt(leg->watch.fd, IPPROTO_TCP, TCP_INQ, &left, sizeof(left)) ||
+	    recvmsg(leg->watch.fd, &m, MSG_PEEK | MSG_DONTWAIT))
+		return error;
+	c = CMSG_FIRSTHDR(&m);
+	if (c && c->cmsg_level == IPPROTO_TCP && c->cmsg_type == TCP_CM_INQ)
+		memcpy(&left, CMSG_DATA(c), sizeof(left));
+	return left ? EPIPE : ECONNRESET;
 }
 
 /* Bytes that the peer of leg <i> has yet to acknowledge. */

@@ -35,6 +35,13 @@ bool lb_peer_reset_ends(struct lb_pair *p, bool delivered);
 /* Whether the peer of <leg> still sends, although its window has been closed for <stalled_ns>. */
 bool lb_peer_reset_only_sends(const struct lb_leg *leg, uint64_t stalled_ns);
 
+/*
+ * Corrects the <error> of a plain socket that has been read to its end. EPIPE should mean that a
+ * FIN came before the reset. But a splice(2) that has sent some bytes swallows ECONNRESET
+ * (splice_to_socket), and the next write fails with EPIPE too.
+ */
+int lb_peer_reset_true_error(const struct lb_leg *leg, int error);
+
 /* Direction <d> comes from the leg that failed. */
 static inline bool lb_peer_reset_is_source(const struct lb_pair *p, unsigned int d)
 {

@@ -39,6 +39,8 @@ static enum lb_pumped relay_ended(struct lb_pair *p, unsigned int d, ssize_t n)
 	}
 	if (n < 0)
 		p->error = errno;
+	else if (lb_peer_reset_is_source(p, d))
+		p->error = lb_peer_reset_true_error(source, p->error);
 	if (n < 0 || lb_peer_reset_cuts(p, d))
 		return LB_PUMP_SOURCE_FAILED;
 	p->dir[d].eof = true;

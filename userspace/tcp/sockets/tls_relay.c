@@ -25,6 +25,7 @@
 #include <sys/socket.h>
 
 #include "tcp/sockets/leg_write.h"
+#include "tcp/sockets/peer_reset.h"
 #include "tcp/sockets/pump.h"
 #include "tcp/sockets/throttle.h"
 #include "tcp/sockets/tls_cut.h"
@@ -66,7 +67,7 @@ static enum lb_pumped tls_plain_ended(struct lb_pair *p, unsigned int d, ssize_t
 	 * The socket reports its error once, and a write may have received it. EPIPE: the RST came
 	 * after a FIN.
 	 */
-	p->error = n < 0 ? errno : leg->tls.error;
+	p->error = n < 0 ? errno : lb_peer_reset_true_error(leg, leg->tls.error);
 	if (p->error && (n < 0 || p->error != EPIPE))
 		return LB_PUMP_SOURCE_FAILED;
 	p->dir[d].eof = true;
