@@ -327,8 +327,9 @@ static inline struct lb_graft *lb_grafts_entry(const struct lb_pair *p)
 	return lb_graft_table_entry(p->env->grafts->table, p->graft.entry);
 }
 
-/* A tcpi_state. <netinet/tcp.h> has it, but cannot be included together with <linux/tcp.h>. */
+/* Values of tcpi_state, from <netinet/tcp.h>, which cannot be included with <linux/tcp.h>. */
 #define LB_TCP_ESTABLISHED 1
+#define LB_TCP_CLOSE       7
 
 static inline bool lb_carrier_holds_nothing(const struct lb_direction *dir)
 {

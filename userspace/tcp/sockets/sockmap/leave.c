@@ -181,7 +181,7 @@ int lb_sockmap_leave(struct lb_pair *p)
 	int err = p->sockmap.leave_ns ? 0 : leave_begin(p);
 
 	if (err || !leave_comes_to_rest(p)) {
-		/* A socket's error is not handled here, because it makes an event of its own. */
+		/* The carrier handles a socket's error when it runs again. */
 		if (err || leave_unread(p, 0) || leave_unread(p, 1) || leave_holds_urgent(p, 0) ||
 		    leave_holds_urgent(p, 1))
 			leave_stay(p);

@@ -259,6 +259,7 @@ int lb_sockmap_take_in(struct lb_pair *p, unsigned int d, uint32_t most, uint32_
 
 		if (n < 0 && errno != EAGAIN && errno != EINTR) {
 			p->error = errno; /* the socket reports it only once */
+			lb_peer_reset_begin(p, d);
 			return -errno;
 		}
 		if (n <= 0) /* sockmap_carry() will see an end again */
@@ -415,7 +416,9 @@ static enum carried sockmap_source_end(struct lb_pair *p, unsigned int d)
 	 * The FIN is announced before the last verdict has run. Both happen under the socket's
 	 * lock. TCP_INFO takes that lock, so the verdict has ended after this call.
 	 */
-	(void)sockmap_read_info(p->leg[d].watch.fd, &info);
+	if (!sockmap_read_info(p->leg[d].watch.fd, &info) && info.tcpi_state == LB_TCP_CLOSE &&
+	    !p->dir[d ^ 1].shut)
+		lb_peer_reset_begin(p, d); /* its event may not have come yet */
 	if (lb_sockmap_is_in_map(p, d) && lb_sockmap_unread(p, d) && !sockmap_are_lost(p, d))
 		return POLLS;
 	/*
