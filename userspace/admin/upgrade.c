@@ -65,7 +65,8 @@ static void upgrade_tell_end(struct lb_admin_job *job, const struct work *w)
 	if (status < 0)
 		(void)snprintf(what, sizeof(what), "has ended: %s", reason);
 	else if (WIFSIGNALED(status))
-		(void)snprintf(what, sizeof(what), "was ended by signal %d", WTERMSIG(status));
+		(void)snprintf(what, sizeof(what), "was ended by signal %d: %s", WTERMSIG(status),
+			       reason);
 	else if (WEXITSTATUS(status) == 1)
 		(void)snprintf(what, sizeof(what), "refuses its configuration: the log tells why");
 	else
