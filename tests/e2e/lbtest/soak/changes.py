@@ -134,7 +134,7 @@ class Operator:
         """
         old, new = self.d, takeover.successor(self.d)
         with self._noted("failed upgrade"):
-            new.spawn()
+            killed = f"process {new.spawn().pid} is killed"  # if it is too slow to let go
             wait_until(lambda: "sockmap" in new.log, 60, "it has the tables", every=0.001)
             new.process.signal(signal.SIGSTOP)
             old.process.signal(signal.SIGHUP)
@@ -143,7 +143,7 @@ class Operator:
             wait_until(lambda: old.count_log(f"process {new.pid}( has failed|,.*has taken over)"),
                        60, "the upgrade is decided")
             if old.count_log(f"process {new.pid} has failed"):
-                self._wait_failed(new)
+                self._wait_failed(new, -signal.SIGKILL if old.count_log(killed) else 3)
                 return
             self.d = new
             self.daemons.append(new)
@@ -151,8 +151,8 @@ class Operator:
         self.changes[-1] = self.changes[-1]._replace(what="upgrade")
         takeover.wait_ended(old, HUNG_S)
 
-    def _wait_failed(self, new: Daemon) -> None:
-        assert new.process.wait(60) == 3 or self.d.count_log(f"{new.pid} is killed"), new.log
+    def _wait_failed(self, new: Daemon, code: int = 3) -> None:
+        assert new.process.wait(60) == code, new.log
         new.forget()
         wait_until(lambda: self.d.count_log(f"process {new.pid} has failed"), 10, "it serves on")
 
