@@ -71,8 +71,13 @@ def test_a_failed_upgrade_leaves_the_path_as_it_was(net, start, serve, successor
     assert PORTS["port_min"] <= min(ports) and max(ports) <= PORTS["port_max"], ports
 
 
-def test_a_reload_during_an_upgrade_cuts_no_flow_and_keeps_the_path(net, start, serve, successor):
-    """The new daemon learns only at its commit that it has lost. Until then it uses the tables."""
+@pytest.mark.parametrize("hangs", [False, True], ids=["goes_on", "hangs"])
+def test_a_reload_during_an_upgrade_cuts_no_flow_and_keeps_the_path(net, start, serve, successor,
+                                                                    hangs):
+    """
+    The new daemon learns only at its commit that it has lost. Until then it uses the tables, so it
+    is killed if it takes longer than five seconds. That may also happen on a slow machine.
+    """
     serve(kind=echoes)
     d = start(nat_rule([addr()]))
     with talk(net) as client:
@@ -80,27 +85,12 @@ def test_a_reload_during_an_upgrade_cuts_no_flow_and_keeps_the_path(net, start, 
         wait_until(lambda: "sockmap" in new.log, 60, "the old daemon stands still", every=0.001)
         new.process.signal(signal.SIGSTOP)
         d.process.signal(signal.SIGHUP)
-        time.sleep(0.2)
-        new.process.signal(signal.SIGCONT)
+        if not hangs:
+            time.sleep(0.2)
+            new.process.signal(signal.SIGCONT)
         code = new.process.wait(60)
         wait_until(lambda: d.count_log("is in force"), 10, "the reload is done")
-        # A slow machine needs more than the five seconds that the old daemon waits.
-        assert code == (-signal.SIGKILL if d.count_log("is killed") else 3), new.log
-        echo(client, 1000)
-        assert_path_is_open(net, d)
-
-
-def test_a_new_daemon_that_outlasts_its_failed_upgrade_is_killed(net, start, serve, successor):
-    """It would go on with its start, and take programs and flows from the daemon that serves."""
-    serve(kind=echoes)
-    d = start(nat_rule([addr()]))
-    with talk(net) as client:
-        new = successor(d).spawn()
-        wait_until(lambda: "sockmap" in new.log, 60, "the old daemon stands still", every=0.001)
-        new.process.signal(signal.SIGSTOP)
-        d.process.signal(signal.SIGHUP)
-        wait_until(lambda: d.count_log("is in force"), 20, "the reload is done")
-        assert new.process.wait(5) == -signal.SIGKILL, new.log
+        assert code == (-signal.SIGKILL if hangs or d.count_log("is killed") else 3), new.log
         new.forget()
         echo(client, 1000)
         assert_path_is_open(net, d)
