@@ -11,7 +11,7 @@ import pytest
 
 from lbtest import hosts, tls
 from lbtest.certs import Authority
-from lbtest.grafting import LB_BACK_ADDR, addresses, endpoint, second_wire
+from lbtest.grafting import LB_BACK_ADDR, addresses, conntrack_lines, endpoint, second_wire
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
 from lbtest.scene import LEASE, PORT, PORTS, PROBE, WAIT, abort, play
@@ -61,7 +61,7 @@ def sockets(s, side, what):
 
 def tracked(s):
     """The entries of conntrack for connections from the row's client to backend A."""
-    return [line for line in s.run("cat /proc/net/nf_conntrack").splitlines()
+    return [line for line in conntrack_lines(s.net)
             if re.search(rf"src={PROBE[4]} dst=\S+ sport=\d+ dport={PORTS['A']} ", line)]
 
 

@@ -6,13 +6,12 @@ does not use their ports for others, and no entries stay in the table after thei
 import contextlib
 import re
 import socket
-from pathlib import Path
 
 import pytest
 
 from lbtest import graft, lane as lanes
 from lbtest.daemon import NO_LEASE, rule
-from lbtest.grafting import LISTEN, LOCAL, PORT, endpoint, local_sides, sysctls
+from lbtest.grafting import LISTEN, LOCAL, PORT, conntrack_lines, endpoint, local_sides, sysctls
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR, Net
 from lbtest.process import PATIENCE, run, wait_until
 from lbtest.settling import wait_followed
@@ -59,8 +58,7 @@ def forwarding(net):
 def rules(net, text):
     """The load balancer's host has these nftables rules, which make it track connections."""
     with net.nft(LB, text):
-        if not Path("/proc/net/nf_conntrack").exists():
-            pytest.skip("this kernel does not list connections: CONFIG_NF_CONNTRACK_PROCFS")
+        conntrack_lines(net)  # skips the test where the kernel lists none
         yield
 
 
@@ -72,8 +70,7 @@ def firewall(net):
 
 def tracked(net, ports=(LISTEN, PORT)):
     """Entries of nf_conntrack for established connections to <ports>."""
-    table = run(*net.inside(LB), "cat", "/proc/net/nf_conntrack").stdout
-    return [line for line in table.splitlines()
+    return [line for line in conntrack_lines(net)
             if re.search(rf"dport=({'|'.join(map(str, ports))}) ", line) and "ESTABLISHED" in line]
 
 
@@ -127,7 +124,7 @@ def test_nat_never_uses_the_port_of_a_graft(grafting, net, family, when):
 
 def test_ports_on_nat_have_entries_only_where_the_host_may_masquerade(daemon, net, firewall):
     def entries():
-        return run(*net.inside(LB), "cat", "/proc/net/nf_conntrack").stdout.count(f"dport={back} ")
+        return "\n".join(conntrack_lines(net)).count(f"dport={back} ")
 
     def add(chain):
         run(*net.inside(LB), "nft", "-f", "-", stdin=f"table inet l4e {{\n{chain}\n}}\n")

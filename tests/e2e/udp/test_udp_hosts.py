@@ -11,7 +11,7 @@ import time
 import pytest
 
 from lbtest import hosts
-from lbtest.grafting import endpoint, sysctls
+from lbtest.grafting import conntrack_lines, endpoint, sysctls
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
 from lbtest.scenarios import scenarios_of, udp_hosts
@@ -123,7 +123,7 @@ def test_only_streams_are_assured_in_conntrack_also_at_the_port_of_an_evicted_fl
     udp.start(udp.rule(), udp={"port_min": PORT, "port_max": PORT + 1})
 
     def assured():
-        return run(*udp.net.inside(LB), "cat", "/proc/net/nf_conntrack").stdout.count("ASSURED")
+        return sum("ASSURED" in line for line in conntrack_lines(udp.net))
     stream = udp.client()
     udp.client().ask()
     talk_for(stream, 3)
