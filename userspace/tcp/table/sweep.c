@@ -35,6 +35,11 @@
  * their rules all the time.
  */
 #define FILTERS_MS 10000u
+/*
+ * The programs note the time of data from CLOCK_MONOTONIC_COARSE. It advances by whole jiffies, and
+ * only at a tick, so it lags by up to two jiffies of 10 ms (timekeeping_advance()).
+ */
+#define COARSE_LAG_NS 20000000ull
 
 /* The entries of the shard that exist. */
 static uint32_t sweep_count_entries(const struct lb_flow_table *ft)
@@ -186,7 +191,7 @@ static bool sweep_end_in_time(struct lb_flow_table *ft, uint32_t entry,
 			      const struct lb_timeouts_config *t)
 {
 	const struct lb_graft *g = table_entry_of(ft, entry);
-	uint64_t now = table_now_ns(ft), last = lb_graft_last_data_ns(g);
+	uint64_t now = table_now_ns(ft), last = lb_graft_last_data_ns(g) + COARSE_LAG_NS;
 
 	if (t->max_lifetime_ms && now >= g->accept_ns + t->max_lifetime_ms * 1000000)
 		lb_flow_table_end(ft, entry, LB_REASON_MAX_LIFETIME);

@@ -236,6 +236,24 @@ static void data_keeps_a_flow_alive_and_bare_packets_do_not(void **state)
 	assert_counted_out(LB_REASON_IDLE);
 }
 
+static void a_flow_is_not_closed_early_because_the_clock_of_the_programs_lags(void **state)
+{
+	struct lb_graft *g;
+
+	start();
+	g = living(0);
+	advance(50000);
+	g->leg[0].data_ns = fx.now_ns;
+	advance(50000);
+	for (int ms = 0; ms < 3000; ms++) {
+		g->leg[0].data_ns = fx.now_ns - (fx.config.timeouts.idle_ms + 15) * 1000000;
+		advance(1);
+	}
+	assert_int_equal(fx.lines, 0);
+	advance(1100);
+	assert_counted_out(LB_REASON_IDLE);
+}
+
 /*
  * The backend has closed, and the client has acknowledged that. All data of both peers has arrived.
  */
@@ -667,6 +685,7 @@ int main(void)
 		TEST(an_event_that_was_lost_is_found_by_the_sweep),
 		TEST(a_flow_that_is_cut_is_reset_with_the_numbers_its_peers_expect),
 		TEST(data_keeps_a_flow_alive_and_bare_packets_do_not),
+		TEST(a_flow_is_not_closed_early_because_the_clock_of_the_programs_lags),
 		TEST(a_flow_that_rests_half_closed_ends_with_a_fin_to_both),
 		TEST(a_half_closed_flow_that_has_something_under_way_goes_on),
 		TEST(a_client_that_closed_first_waits_for_its_answer),
