@@ -51,9 +51,9 @@ rules:
   # original:3: differs: the option `ssl-max-ver` has no counterpart and is left out
   # original:3: differs: the option `strict-sni` has no counterpart and is left out
   # original:4: differs: the option `no-tlsv13` has no counterpart and is left out
-  # original:39: differs: the option `ssl-min-ver` has no counterpart and is left out
   # original:39: differs: the option `maxqueue` has no counterpart and is left out
   # original:39: note: HAProxy ignores what follows an empty word, so it is left out
+  # original:39: differs: the option `ssl-min-ver` has no counterpart and is left out
   - name: secure
     listen: "0.0.0.0:443"
     tls: {cert: /etc/ssl/a.pem}

@@ -2,31 +2,20 @@
 /* Reads the options of HAProxy's `server`, `server-template` and `default-server`. */
 #include <string.h>
 
-#include "tools/lb-import/haproxy/haproxy.h"
+#include "tools/lb-import/haproxy/tls.h"
 
 /* Options without a value. Each can be turned off by "no-". */
-#define FLAGS                                                                                   \
-	"backup|check|check-ssl|check-send-proxy|disabled|enabled|ssl|send-proxy*|agent-check|" \
-	"non-stick|stick|tfo|allow-0rtt|check-via-socks4|force-*|ssl-reuse|tls-tickets|no-*|"   \
-	"check-reuse-pool|renegotiate"
+#define FLAGS                                                                               \
+	"backup|check|check-ssl|check-send-proxy|disabled|enabled|send-proxy*|agent-check|" \
+	"non-stick|stick|tfo|check-via-socks4|no-*|check-reuse-pool|" LB_HAPROXY_TLS_FLAGS
 #define CARRIED                                                                                  \
-	"backup|check|check-ssl|check-send-proxy|check-sni|disabled|enabled|ssl|send-proxy|"     \
+	"backup|check|check-ssl|check-send-proxy|check-sni|disabled|enabled|send-proxy|"         \
 	"send-proxy-v2*|addr|port|inter|fastinter|downinter|fall|rise|weight|maxconn|slowstart|" \
-	"on-marked-down|on-marked-up|resolvers|resolve-prefer|init-addr|source|usesrc|verify|"   \
-	"verifyhost|sni|ca-file|crl-file|crt|tcp-ut|stick|no-check*|no-backup|no-ssl|no-send-*"
-#define HARMLESS                                                           \
-	"id|guid|cookie|tfo|allow-0rtt|ssl-reuse|tls-tickets|no-*|pool-*|" \
-	"max-reuse|ciphers|ciphersuites|curves|resolve-opts|log-*|"        \
+	"on-marked-down|on-marked-up|resolvers|resolve-prefer|init-addr|source|usesrc|tcp-ut|"   \
+	"stick|no-check*|no-backup|no-send-*|" LB_HAPROXY_TLS_OF_SERVER
+#define HARMLESS                                                       \
+	"id|guid|cookie|tfo|no-*|pool-*|max-reuse|resolve-opts|log-*|" \
 	"agent-port|agent-addr|agent-inter|agent-send|error-limit|on-error|hash-key"
-
-/* We speak TLS 1.2 and 1.3, and an option that asks for just that changes nothing. */
-static bool server_is_harmless(const struct lb_haproxy_option *o)
-{
-	if (lb_word_among(o->name, "ssl-min-ver|ssl-max-ver"))
-		return !strcmp(o->value, strstr(o->name, "min") ? "TLSv1.2" : "TLSv1.3");
-	return lb_word_among(o->name, HARMLESS) &&
-	       !lb_word_among(o->name, CARRIED "|no-tlsv12|no-tlsv13");
-}
 
 static void server_read_options(struct lb_array *options, const struct lb_stmt *s, size_t i)
 {
@@ -42,7 +31,7 @@ static void server_read_options(struct lb_array *options, const struct lb_stmt *
 		}
 		if (!lb_word_among(o->name, FLAGS))
 			o->value = lb_stmt_word(s, ++i);
-		if (server_is_harmless(o))
+		if (lb_word_among(o->name, HARMLESS) && !lb_word_among(o->name, CARRIED))
 			lb_remark_skip(s, o->name);
 		else if (!lb_word_among(o->name, CARRIED))
 			lb_remark_differs(s,
@@ -135,61 +124,4 @@ const struct lb_haproxy_option *lb_haproxy_common_option(const struct lb_array *
 				  "`%.*s` holds for all servers together, so it is that of %s",
 				  (int)strcspn(list, "|*"), list, lb_stmt_word(first->s, 1));
 	return lb_haproxy_server_option(first, list);
-}
-
-/* The name that the certificate of <server> must have, or NULL. */
-static const char *server_tls_name(const struct lb_haproxy_server *server, bool for_check)
-{
-	const struct lb_haproxy_option *host = lb_haproxy_server_option(server, "verifyhost");
-	const struct lb_haproxy_option *sni =
-		lb_haproxy_server_option(server, for_check ? "check-sni" : "sni");
-	const char *fixed = sni ? lb_word_after(sni->value, "str(") : NULL;
-
-	if (sni && for_check)
-		return sni->value;
-	if (fixed)
-		return lb_job_copy(sni->s->job, fixed, strcspn(fixed, ")"));
-	if (sni)
-		lb_remark_differs(sni->s, "`sni` must be a fixed name, as in str(example.org)");
-	return host ? host->value : NULL;
-}
-
-void lb_haproxy_server_tls(struct lb_node *pool, const char *path, const struct lb_array *servers,
-			   const struct lb_stmt *from)
-{
-	const struct lb_haproxy_option *verify = lb_haproxy_common_option(servers, "verify");
-	const struct lb_haproxy_option *ca = lb_haproxy_common_option(servers, "ca-file");
-	const struct lb_haproxy_option *crl = lb_haproxy_common_option(servers, "crl-file");
-	const struct lb_haproxy_option *crt = lb_haproxy_common_option(servers, "crt");
-	const char *mode = lb_stmt_word(lb_haproxy_global(from, "ssl-server-verify"), 1);
-	const struct lb_stmt *options = lb_haproxy_global(from, "ssl-default-server-options");
-	bool verifies = strcmp(verify ? verify->value : mode, "none");
-	bool for_check = strcmp(path, "backend_tls");
-	struct lb_node *tls = lb_node_map(pool, path);
-
-	tls->from = from;
-	/* Reading the global options names those that are not carried over. */
-	if (options)
-		server_read_options(&(struct lb_array){0}, options, 1);
-	if (!verifies)
-		lb_node_word(tls, "ignore_verify", "true");
-	if (verifies && ca && strcmp(ca->value, "@system-ca"))
-		lb_node_text(tls, "ca", lb_haproxy_path(from, "ca-base", ca->value));
-	if (verifies && crl)
-		lb_node_text(tls, "crl", lb_haproxy_path(from, "ca-base", crl->value));
-	if (crt)
-		lb_node_text(tls, "client_cert", lb_haproxy_path(from, "crt-base", crt->value));
-	if (!tls->count)
-		lb_node_word(tls, "enabled", "true");
-	for (size_t i = 0; i < servers->count; i++) {
-		const struct lb_haproxy_server *server = servers->at[i];
-		const char *name = server_tls_name(server, for_check);
-
-		if (name)
-			lb_node_text(server->node, for_check ? "check.tls_name" : "tls_name", name);
-		else if (verifies)
-			lb_remark_differs(server->s,
-					  "the certificate must now have the server's host "
-					  "or address too; `tls_name` sets another");
-	}
 }
