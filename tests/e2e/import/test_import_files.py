@@ -74,8 +74,8 @@ def test_a_missing_include_or_a_pipe_in_one_is_a_difference(importer, tmp_path):
     os.mkfifo(tmp_path / "pipe")
     done = importer({"n.conf": f"include gone;\ninclude pipe;\n{SERVER}"})
     assert done.returncode == 2
-    assert "n.conf:1: differs: gone is left out: No such file" in done.stderr
-    assert "n.conf:2: differs: pipe is left out: not a regular file" in done.stderr
+    assert "n.conf:1: differs: `include`: gone is left out: No such file" in done.stderr
+    assert "n.conf:2: differs: `include`: pipe is left out: not a regular file" in done.stderr
 
 
 def test_a_variable_in_a_number_needs_its_value(importer):

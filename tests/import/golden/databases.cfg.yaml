@@ -1,10 +1,11 @@
 # Imported from original. `man lb-import` says what differs for every file.
 # original:2: note: `maxconn` now holds for each rule, not for all together
-# original:3: note: the access log has its own format, and covers all rules
+# original:3: note: `log`: the access log has its own format, and covers all rules
+# original:23: note: `stats auth`: dashboard and metrics are at `admin.metrics` instead, by default
+#   127.0.0.1:9091
+# original:55: note: `server`: variables stay variables: set them for --check, and for the service
+#   in /etc/default/layer4-lb
 # original:4: note: left out, because clients do not notice it: daemon (line 4), listen stats (19)
-# original:23: note: dashboard and metrics are at `admin.metrics` instead, by default 127.0.0.1:9091
-# original:55: note: variables stay variables: set them for --check, and for the service in
-#   /etc/default/layer4-lb
 
 admin: {page: true}
 
@@ -39,7 +40,8 @@ rules:
     retries: 3
     redispatch: false
 
-  # original:37: note: a server that refuses only the check's user counts as up
+  # original:37: note: `option mysql-check`: a server that refuses only the check's user counts as
+  #   up
   - name: galera
     listen: "10.0.0.100:3306"
     backends:

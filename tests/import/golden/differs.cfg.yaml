@@ -1,13 +1,14 @@
 # Imported from original, with 23 differences. `man lb-import` says what differs for every file.
-# original:2: differs: `maxconnrate` has no counterpart and is left out
+# original:10: differs: `http-request` has no counterpart and is left out [security]
+# original:2: differs: `maxconnrate` has no counterpart and is left out [other]
+# original:9: differs: `bind`: /run/web.sock is left out: a rule listens only on IP addresses
+#   [other]
+# original:31: differs: `.if` counts as true, and its other branches are left out [other]
+# original:41: differs: `listen` is left out: 0.0.0.0:1883 is taken by rule mqtt [other]
+# original:41: differs: `listen`: the rule twice is left out: listen: missing; expected IPv4:port or
+#   [IPv6]:port, with a port from 1 to 65535 or a range like 8000-8010 [other]
 # original:4: note: left out, because clients do not notice it: no-sslv3 (line 4),
 #   ssl-default-server-options (4)
-# original:9: differs: /run/web.sock is left out: a rule listens only on IP addresses
-# original:10: differs: `http-request` has no counterpart and is left out
-# original:31: differs: `.if` counts as true, and its other branches are left out
-# original:41: differs: `listen` is left out: 0.0.0.0:1883 is taken by rule mqtt
-# original:41: differs: the rule twice is left out: listen: missing; expected IPv4:port or
-#   [IPv6]:port, with a port from 1 to 65535 or a range like 8000-8010
 
 defaults:
   timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0}
@@ -16,13 +17,16 @@ defaults:
 
 rules:
   # original:11: differs: `use_backend app` is left out: routes depend only on the port, and on the
-  #   name and ALPN of TLS that passes through
+  #   name and ALPN of TLS that passes through [other]
   # original:15: differs: `mode http` becomes TCP: connections are balanced, not requests, and
-  #   nothing is read or changed
-  # original:16: differs: the option `agent-check` has no counterpart and is left out
-  # original:17: differs: `send-proxy` holds for all servers together, so it is that of a
-  # original:17: differs: `inter` holds for all servers together, so it is that of a
-  # original:18: differs: this server is left out: unix sockets are not supported
+  #   nothing is read or changed [other]
+  # original:16: differs: `server`: the option `agent-check` has no counterpart and is left out
+  #   [other]
+  # original:17: differs: `server`: `send-proxy` holds for all servers together, so it is that of a
+  #   [other]
+  # original:17: differs: `server`: `inter` holds for all servers together, so it is that of a
+  #   [other]
+  # original:18: differs: `server`: this server is left out: unix sockets are not supported [other]
   - name: web
     listen: "0.0.0.0:80"
     backends:
@@ -30,14 +34,16 @@ rules:
       - {name: b, addr: "10.0.0.2:80"}
     health_check: {interval_ms: 1s, fast_interval_ms: 1s, timeout_ms: 1s, fall: 3, rise: 2}
 
-  # original:22: differs: `balance rdp-cookie` has no counterpart: servers take turns
-  # original:23: differs: `timeouts.connect_ms` can be at most 1h
-  # original:26: differs: a client above the rate still gets 20 new connections a second; HAProxy
-  #   refuses all of them
-  # original:27: differs: this condition cannot be carried over, so clients that it rejects may now
-  #   be served
-  # original:28: differs: clients can stick only by their address, without a condition
-  # original:29: differs: `fall` is left out: expected a number from 1 to 100, found "500"
+  # original:22: differs: `balance rdp-cookie` has no counterpart: servers take turns [other]
+  # original:23: differs: `timeouts.connect_ms` can be at most 1h [other]
+  # original:26: differs: `tcp-request connection reject`: a client above the rate still gets 20 new
+  #   connections a second; HAProxy refuses all of them [other]
+  # original:27: differs: `tcp-request content reject`: this condition cannot be carried over, so
+  #   clients that it rejects may now be served [other]
+  # original:28: differs: `stick on`: clients can stick only by their address, without a condition
+  #   [other]
+  # original:29: differs: `server`: `fall` is left out: expected a number from 1 to 100, found "500"
+  #   [other]
   - name: mqtt
     listen: "0.0.0.0:1883"
     backends:
@@ -48,12 +54,16 @@ rules:
     health_check: {interval_ms: 2s, fast_interval_ms: 2s, timeout_ms: 2s, rise: 2}
     rate_limit: {connections_per_second: 20, burst: 200}
 
-  # original:3: differs: the option `ssl-max-ver` has no counterpart and is left out
-  # original:3: differs: the option `strict-sni` has no counterpart and is left out
-  # original:4: differs: the option `no-tlsv13` has no counterpart and is left out
-  # original:39: differs: the option `maxqueue` has no counterpart and is left out
-  # original:39: note: HAProxy ignores what follows an empty word, so it is left out
-  # original:39: differs: the option `ssl-min-ver` has no counterpart and is left out
+  # original:3: differs: `ssl-default-bind-options`: the option `ssl-max-ver` has no counterpart and
+  #   is left out [other]
+  # original:3: differs: `ssl-default-bind-options`: the option `strict-sni` has no counterpart and
+  #   is left out [other]
+  # original:4: differs: `ssl-default-server-options`: the option `no-tlsv13` has no counterpart and
+  #   is left out [other]
+  # original:39: differs: `server`: the option `maxqueue` has no counterpart and is left out [other]
+  # original:39: differs: `server`: the option `ssl-min-ver` has no counterpart and is left out
+  #   [other]
+  # original:39: note: `server`: HAProxy ignores what follows an empty word, so it is left out
   - name: secure
     listen: "0.0.0.0:443"
     tls: {cert: /etc/ssl/a.pem}

@@ -7,7 +7,8 @@ defaults:
   redispatch: false
 
 rules:
-  # original:12: note: this limit is left out: its table does not store conn_cur
+  # original:12: note: `tcp-request connection reject`: this limit is left out: its table does not
+  #   store conn_cur
   - name: inherits
     listen: "0.0.0.0:80"
     backends:
@@ -27,7 +28,7 @@ rules:
       rise: 2
     max_connections: 50
 
-  # original:22: note: each address becomes a backend, also beyond this number
+  # original:22: note: `server-template`: each address becomes a backend, also beyond this number
   - name: own
     listen: "0.0.0.0:443"
     backends:

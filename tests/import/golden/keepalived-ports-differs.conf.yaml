@@ -7,11 +7,12 @@ defaults:
   timeouts: {idle_ms: 15min}
 
 rules:
-  # original:2: differs: programs of this host that listen at this address, such as sshd, now keep
-  #   their ports
-  # original:2: note: backends see the client's address, but over TCP another port. They must answer
-  #   through this host, which needs no rule that marks packets
-  # original:3: note: the hash is another one, so clients change their server once, at the move
+  # original:2: differs: `virtual_server`: programs of this host that listen at this address, such
+  #   as sshd, now keep their ports [other]
+  # original:2: note: `virtual_server`: backends see the client's address, but over TCP another
+  #   port. They must answer through this host, which needs no rule that marks packets
+  # original:3: note: `lb_algo`: the hash is another one, so clients change their server once, at
+  #   the move
   - name: port-0
     listen: ["192.0.2.1:1-79", "192.0.2.1:81-65535"]
     backends: ["10.0.0.1", "10.0.0.2"]
@@ -19,17 +20,18 @@ rules:
     timeouts: {connect_ms: 1min, half_closed_ms: 2min}
     hash_by: host
 
-  # original:10: note: backends see the client's address, but over TCP another port. They must
-  #   answer through this host, which needs no rule that marks packets
-  # original:11: note: the hash is another one, so clients change their server once, at the move
+  # original:10: note: `virtual_server`: backends see the client's address, but over TCP another
+  #   port. They must answer through this host, which needs no rule that marks packets
+  # original:11: note: `lb_algo`: the hash is another one, so clients change their server once, at
+  #   the move
   - name: port-80
     listen: "192.0.2.1:80"
     backends: ["10.0.0.1:8080", "10.0.0.2:8080"]
     timeouts: {connect_ms: 1min, half_closed_ms: 2min}
     hash_by: host
 
-  # original:21: note: backends see the client's address, but over TCP another port. They must
-  #   answer through this host, which needs no rule that marks packets
+  # original:21: note: `virtual_server`: backends see the client's address, but over TCP another
+  #   port. They must answer through this host, which needs no rule that marks packets
   - name: ike-udp
     protocol: udp
     listen: ["192.0.2.2:500", "192.0.2.2:4500"]

@@ -1,8 +1,8 @@
 # Imported from original. `man lb-import` says what differs for every file.
+# original:5: note: `vrrp_instance`: keepalived goes on moving the addresses: remove only its
+#   virtual servers. The standby needs the sysctl ip_nonlocal_bind to listen
 # original:2: note: left out, because clients do not notice it: global_defs but lvs_timeouts (line
 #   2)
-# original:5: note: keepalived goes on moving the addresses: remove only its virtual servers. The
-#   standby needs the sysctl ip_nonlocal_bind to listen
 
 defaults:
   health_check: {timeout_ms: 5s, fall: 4, rise: 1}
@@ -10,8 +10,8 @@ defaults:
   source: client
 
 rules:
-  # original:12: note: backends see the client's address, but over TCP another port. They must
-  #   answer through this host, which needs no rule that marks packets
+  # original:12: note: `lb_kind`: backends see the client's address, but over TCP another port. They
+  #   must answer through this host, which needs no rule that marks packets
   - name: port-443
     listen: "192.0.2.1:443"
     backends:
@@ -31,8 +31,8 @@ rules:
     sticky: {ttl_ms: 6min, ipv4_prefix: 24}
     timeouts: {connect_ms: 1min, idle_ms: 1h, half_closed_ms: 7s}
 
-  # original:38: note: backends see the client's address, but over TCP another port. They must
-  #   answer through this host, which needs no rule that marks packets
+  # original:38: note: `virtual_server`: backends see the client's address, but over TCP another
+  #   port. They must answer through this host, which needs no rule that marks packets
   - name: resolvers-udp
     protocol: udp
     listen: ["192.0.2.1:53", "192.0.2.2:53"]

@@ -7,8 +7,8 @@ defaults:
   redispatch: false
 
 rules:
-  # original:10: note: backends see the client's address, but over TCP another port. They must
-  #   answer through this host, which needs no rule that marks packets
+  # original:10: note: `source`: backends see the client's address, but over TCP another port. They
+  #   must answer through this host, which needs no rule that marks packets
   - name: smtp
     listen: "0.0.0.0:25"
     backends:

@@ -1,22 +1,25 @@
 # Imported from original, with 15 differences. `man lb-import` says what differs for every file.
-# original:13: differs: this server is left out: no client of it reaches a backend
-# original:13: differs: `return` has no counterpart and is left out
-# original:14: differs: the rule port-8 is left out: cert: missing; tls needs cert or certificates
+# original:13: differs: `return` has no counterpart and is left out [outage]
+# original:13: differs: `server`: this server is left out: no client of it reaches a backend [other]
+# original:14: differs: `server`: the rule port-8 is left out: cert: missing; tls needs cert or
+#   certificates [other]
 # original:17: note: left out, because clients do not notice it: zone (line 17)
 
 defaults:
   timeouts: {connect_ms: 1min, idle_ms: 10min}
 
 rules:
-  # original:2: differs: this entry is left out: wildcards cannot say its regular expression
-  # original:4: differs: clients without a name now go to the default
-  # original:7: differs: this method has no counterpart: servers take turns
-  # original:8: differs: `slow_start=5s` has no counterpart and is left out
-  # original:8: differs: the weights are rounded, as they may be at most 256
-  # original:9: differs: `max_fails` and `fail_timeout` hold for all servers together, so they are
-  #   those of 10.0.0.1:443
-  # original:10: differs: this server is left out: unix sockets are not supported
-  # original:12: differs: this rate now holds for all connections of a client together
+  # original:2: differs: `map`: this entry is left out: wildcards cannot say its regular expression
+  #   [other]
+  # original:4: differs: `map`: clients without a name now go to the default [other]
+  # original:7: differs: `hash`: this method has no counterpart: servers take turns [other]
+  # original:8: differs: `server`: `slow_start=5s` has no counterpart and is left out [other]
+  # original:8: differs: `server`: the weights are rounded, as they may be at most 256 [other]
+  # original:9: differs: `server`: `max_fails` and `fail_timeout` hold for all servers together, so
+  #   they are those of 10.0.0.1:443 [other]
+  # original:10: differs: `server`: this server is left out: unix sockets are not supported [other]
+  # original:12: differs: `proxy_download_rate`: this rate now holds for all connections of a client
+  #   together [other]
   - name: port-443
     listen: "0.0.0.0:443"
     timeouts: {handshake_ms: 30s}
@@ -36,13 +39,14 @@ rules:
           connects_only: true
           max_ejected_percent: 100
 
-  # original:15: differs: `preread_by_lua_block` has no counterpart and is left out
+  # original:15: differs: `preread_by_lua_block` has no counterpart and is left out [other]
   - name: port-9
     listen: "0.0.0.0:9"
     backends: ["10.0.0.1:9"]
     retries: each
 
-  # original:18: differs: this limit now holds for all ports of the rule together
+  # original:18: differs: `limit_conn`: this limit now holds for all ports of the rule together
+  #   [other]
   - name: few
     listen: ["0.0.0.0:10", "0.0.0.0:11"]
     backends:
@@ -50,8 +54,8 @@ rules:
     retries: each
     max_connections: 1
 
-  # original:17: differs: `max_conns` now holds for each rule and route by itself
-  # original:19: differs: only the proxies of `set_real_ip_from` can connect now
+  # original:17: differs: `server`: `max_conns` now holds for each rule and route by itself [other]
+  # original:19: differs: `listen`: only the proxies of `set_real_ip_from` can connect now [other]
   - name: few-2
     listen: "0.0.0.0:12"
     backends:

@@ -5,7 +5,8 @@ defaults:
   timeouts: {idle_ms: 10min}
 
 rules:
-  # original:3: note: the hash is another one, so clients change their server once, at the move
+  # original:3: note: `hash`: the hash is another one, so clients change their server once, at the
+  #   move
   - name: ike-udp
     protocol: udp
     listen: "0.0.0.0:500"
@@ -21,7 +22,8 @@ rules:
     on_down: keep
     hash_by: host
 
-  # original:4: note: the hash is another one, so clients change their server once, at the move
+  # original:4: note: `hash`: the hash is another one, so clients change their server once, at the
+  #   move
   - name: nat-t-udp
     protocol: udp
     listen: "0.0.0.0:4500"

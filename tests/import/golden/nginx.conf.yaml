@@ -1,7 +1,7 @@
 # Imported from original. `man lb-import` says what differs for every file.
+# original:5: note: `access_log`: the access log has its own format, and covers all rules
 # original:1: note: left out, because clients do not notice it: worker_processes (line 1), events
 #   (2), http (3), reuseport (25)
-# original:5: note: the access log has its own format, and covers all rules
 
 access_log: {path: "udp://192.0.2.9", facility: local1}
 
@@ -55,7 +55,7 @@ rules:
     on_down: keep
     timeouts: {idle_ms: 20s}
 
-  # original:11: note: `max_conns` now holds for all workers together
+  # original:11: note: `server`: `max_conns` now holds for all workers together
   - name: db
     listen: ["0.0.0.0:5432", "[::]:5432"]
     backends:

@@ -1,5 +1,6 @@
 # Imported from original. `man lb-import` says what differs for every file.
-# original:16: note: the hash is another one, so clients change their server once, at the move
+# original:16: note: `balance`: the hash is another one, so clients change their server once, at the
+#   move
 
 defaults:
   timeouts: {connect_ms: 5s, idle_ms: 1min, half_closed_ms: 0}
@@ -7,7 +8,8 @@ defaults:
   redispatch: false
 
 rules:
-  # original:10: note: the hash is another one, so clients change their server once, at the move
+  # original:10: note: `balance`: the hash is another one, so clients change their server once, at
+  #   the move
   - name: ftp
     listen: ["0.0.0.0:21", "0.0.0.0:30000-30999"]
     backends:

@@ -5,16 +5,16 @@ defaults:
   retries: 3
 
 rules:
-  # original:7: differs: at a port of a range, a client gets no other server when one without a port
-  #   fails; list the ports one by one in `listen` to get that
+  # original:7: differs: `option redispatch`: at a port of a range, a client gets no other server
+  #   when one without a port fails; list the ports one by one in `listen` to get that [other]
   - name: range
     listen: "0.0.0.0:8000-8001"
     backends:
       - {name: a, addr: "10.0.0.1"}
       - {name: b, addr: "10.0.0.2"}
 
-  # original:18: differs: at a port of a range, a client gets no other server when one without a
-  #   port fails; list the ports one by one in `listen` to get that
+  # original:18: differs: `option redispatch`: at a port of a range, a client gets no other server
+  #   when one without a port fails; list the ports one by one in `listen` to get that [other]
   - name: mixed
     listen: ["0.0.0.0:21", "0.0.0.0:30000-30999"]
     backends:
@@ -40,8 +40,8 @@ rules:
       - {name: b, addr: "10.0.0.2"}
     retries: 0
 
-  # original:44: differs: this server now gets only ports on which the rule listens, not any port
-  #   that a PROXY header names
+  # original:44: differs: `server`: this server now gets only ports on which the rule listens, not
+  #   any port that a PROXY header names [other]
   - name: behind-a-proxy
     listen: ["0.0.0.0:8040", "0.0.0.0:8041"]
     accept_proxy_protocol: ["0.0.0.0/0", "::/0"]

@@ -6,12 +6,12 @@ defaults:
   redispatch: false
 
 rules:
-  # original:1: differs: each client now waits for its ClientHello; without `tcp-request
-  #   inspect-delay`, HAProxy does not
-  # original:4: differs: this condition cannot be carried over, so clients that it rejects may now
-  #   be served
-  # original:5: differs: this pattern now also takes clients without a name
-  # original:12: differs: `tcp-request` is left out in the backend of a route
+  # original:1: differs: `frontend`: each client now waits for its ClientHello; without `tcp-request
+  #   inspect-delay`, HAProxy does not [other]
+  # original:4: differs: `tcp-request content reject`: this condition cannot be carried over, so
+  #   clients that it rejects may now be served [other]
+  # original:5: differs: `use_backend`: this pattern now also takes clients without a name [other]
+  # original:12: differs: `tcp-request` is left out in the backend of a route [other]
   - name: names
     listen: "0.0.0.0:443"
     backends:
@@ -23,6 +23,7 @@ rules:
           - {name: a, addr: "10.0.0.1:443"}
 
   # original:17: differs: clients above this `maxconn` now wait only as long as for a server
+  #   [timing]
   - name: ports
     listen: "0.0.0.0:8000-8001"
     backends:
@@ -32,7 +33,8 @@ rules:
     client_connection_limit: 1
     max_connections: 200
 
-  # original:26: differs: while this server is down, its clients get no other one
+  # original:26: differs: `use-server`: while this server is down, its clients get no other one
+  #   [other]
   - name: servers
     listen: "0.0.0.0:993"
     timeouts: {handshake_ms: 1s}

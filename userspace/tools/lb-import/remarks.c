@@ -9,11 +9,25 @@
 
 #define BUCKETS 4096u
 
-enum remark_kind { REMARK_DIFFERS, REMARK_NOTE, REMARK_SKIP };
+/* What leaving out a directive of any of the programs does to clients. */
+#define UNKNOWN_SECURITY "tcp-request|tcp-response|http-request|block|rate-limit|js_access|ssl_*"
+#define UNKNOWN_OUTAGE   "log-forward|return|pass"
+#define UNKNOWN_ROUTING  "dispatch|transparent|option transparent|force-persist|ignore-persist"
+#define UNKNOWN_TIMING   "timeout"
+
+static const char *const rank_tags[] = {
+	[LB_RANK_SECURITY] = " [security]",
+	[LB_RANK_OUTAGE] = " [outage]",
+	[LB_RANK_ROUTING] = " [routing]",
+	[LB_RANK_OTHER] = " [other]",
+	[LB_RANK_TIMING] = " [timing]",
+	[LB_RANK_NOTE] = "",
+	[LB_RANK_SKIP] = "",
+};
 
 struct remark {
 	const struct lb_stmt *s;
-	enum remark_kind kind;
+	enum lb_rank rank;
 	const char *text;
 	const struct lb_node *rule;
 	size_t number;
@@ -25,7 +39,7 @@ struct lb_remarks {
 	struct remark *buckets[BUCKETS];
 };
 
-static void remarks_add(const struct lb_stmt *s, enum remark_kind kind, const char *text)
+static void remarks_add(const struct lb_stmt *s, enum lb_rank rank, const char *text)
 {
 	struct lb_job *job = s->job;
 	struct remark **bucket, *r;
@@ -41,27 +55,9 @@ static void remarks_add(const struct lb_stmt *s, enum remark_kind kind, const ch
 		}
 	}
 	r = lb_job_new(job, struct remark);
-	*r = (struct remark){s, kind, text, job->rule, job->remarks->all.count, *bucket};
+	*r = (struct remark){s, rank, text, job->rule, job->remarks->all.count, *bucket};
 	*bucket = r;
 	lb_job_push(job, &job->remarks->all, r);
-}
-
-void lb_remark_differs(const struct lb_stmt *s, const char *fmt, ...)
-{
-	va_list args;
-
-	va_start(args, fmt);
-	remarks_add(s, REMARK_DIFFERS, lb_job_vprint(s->job, fmt, args));
-	va_end(args);
-}
-
-void lb_remark_note(const struct lb_stmt *s, const char *fmt, ...)
-{
-	va_list args;
-
-	va_start(args, fmt);
-	remarks_add(s, REMARK_NOTE, lb_job_vprint(s->job, fmt, args));
-	va_end(args);
 }
 
 static const char *remarks_keywords(const struct lb_stmt *s)
@@ -75,20 +71,52 @@ static const char *remarks_keywords(const struct lb_stmt *s)
 	return lb_job_print(s->job, "%.60s", first);
 }
 
+/* <text>, behind the directive of <s> unless it quotes that itself. */
+static const char *remarks_with_directive(const struct lb_stmt *s, const char *text)
+{
+	const char *quoted;
+
+	if (lb_stmt_is(s->parent, "map|geo|split_clients|virtual_server_group"))
+		s = s->parent; /* its lines are values */
+	quoted = strstr(text, lb_job_print(s->job, "`%.60s", lb_stmt_word(s, 0)));
+	if (!s->words.count || (quoted && quoted == strchr(text, '`')))
+		return text;
+	return lb_job_print(s->job, "`%s`: %s", remarks_keywords(s), text);
+}
+
+void lb_remark(enum lb_rank rank, const struct lb_stmt *s, const char *fmt, ...)
+{
+	const char *text;
+	va_list args;
+
+	va_start(args, fmt);
+	text = lb_job_vprint(s->job, fmt, args);
+	va_end(args);
+	remarks_add(s, rank, remarks_with_directive(s, text));
+}
+
 void lb_remark_unknown(const struct lb_stmt *s)
 {
-	lb_remark_differs(s, "`%s` has no counterpart and is left out", remarks_keywords(s));
+	enum lb_rank rank = lb_stmt_is(s, UNKNOWN_SECURITY)  ? LB_RANK_SECURITY
+			    : lb_stmt_is(s, UNKNOWN_OUTAGE)  ? LB_RANK_OUTAGE
+			    : lb_stmt_is(s, UNKNOWN_ROUTING) ? LB_RANK_ROUTING
+			    : lb_stmt_is(s, UNKNOWN_TIMING)  ? LB_RANK_TIMING
+							     : LB_RANK_OTHER;
+
+	lb_remark(rank, s, "`%s` has no counterpart and is left out", remarks_keywords(s));
 }
 
 void lb_remark_skip(const struct lb_stmt *s, const char *keyword)
 {
-	remarks_add(s, REMARK_SKIP, keyword ?: remarks_keywords(s));
+	remarks_add(s, LB_RANK_SKIP, keyword ?: remarks_keywords(s));
 }
 
 static int remarks_compare(const void *pa, const void *pb)
 {
 	const struct remark *a = *(void *const *)pa, *b = *(void *const *)pb;
 
+	if (a->rank != b->rank)
+		return a->rank < b->rank ? -1 : 1;
 	if (a->s->order != b->s->order)
 		return a->s->order < b->s->order ? -1 : 1;
 	return a->number < b->number ? -1 : 1;
@@ -104,7 +132,7 @@ static void remarks_join_skips(struct lb_job *job, struct lb_array *all)
 	for (size_t i = 0; i < all->count; i++) {
 		struct remark *r = all->at[i];
 
-		if (r->kind != REMARK_SKIP) {
+		if (r->rank != LB_RANK_SKIP) {
 			all->at[kept++] = r;
 			continue;
 		}
@@ -136,12 +164,12 @@ size_t lb_remarks_finish(struct lb_job *job)
 		struct remark *r = all->at[i];
 		struct lb_buffer b = {.job = job};
 
-		differences += r->kind == REMARK_DIFFERS;
+		differences += r->rank < LB_RANK_NOTE;
 		if (r->rule && !r->rule->parent)
 			r->rule = NULL; /* the rule was left out */
-		lb_word_show(&b,
-			     lb_job_print(job, "%s:%u: %s: %s", r->s->file, r->s->line,
-					  r->kind == REMARK_DIFFERS ? "differs" : "note", r->text));
+		lb_word_show(&b, lb_job_print(job, "%s:%u: %s: %s%s", r->s->file, r->s->line,
+					      r->rank < LB_RANK_NOTE ? "differs" : "note", r->text,
+					      rank_tags[r->rank]));
 		r->text = b.text;
 	}
 	return differences;

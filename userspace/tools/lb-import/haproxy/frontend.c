@@ -221,9 +221,8 @@ static void frontend_limit(struct frontend *f)
 		lb_remark_differs(own,
 				  "`maxconn` now holds for each rule of this frontend by itself");
 	if (frontend_servers_fill_first(f->rule, limit)) {
-		(own ? lb_remark_differs : lb_remark_note)(
-			own ?: all,
-			"clients above this `maxconn` now wait only as long as for a server");
+		lb_remark(own ? LB_RANK_TIMING : LB_RANK_NOTE, own ?: all,
+			  "clients above this `maxconn` now wait only as long as for a server");
 		return;
 	}
 	waiting = backlog ? lb_stmt_number(backlog, lb_stmt_word(backlog, 1)) : limit;
