@@ -7,6 +7,13 @@ udp: {max_flows: 1000, port_min: 20000, port_max: 20999}
 acceleration: relay
 interfaces: [eth0, "eth1.100"]
 admin: {socket: /tmp/admin.sock, state_file: /tmp/changes, metrics: "[::1]:9100", metrics_detail: backends, page: true}
+health_ports:
+  - listen: ["10.0.0.1:8404", "[::1]:8404"]
+    paths:
+      - {path: /ready, status: 202, body: "{}", content_type: application/json, fail_status: 500,
+         needs: [{rules: [everything], backends: 2}]}
+      - {path: "/metrics*", metrics: true}
+  - {listen: "10.0.0.1:8405", greeting: "OK\n"}
 cluster:
   enabled: true
   name: lb-1

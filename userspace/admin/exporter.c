@@ -23,6 +23,7 @@
 #include "admin/own_name.h"
 #include "admin/page.h"
 #include "base/cleanup.h"
+#include "base/clock.h"
 #include "base/list.h"
 #include "base/log.h"
 
@@ -45,14 +46,11 @@
 #define TYPE_PAGE    "text/html; charset=utf-8"
 #define TYPE_JSON    "application/json"
 
-/*
- * lb_exporter_pause() checks every 2 ms. It waits at most 2000 times for requests that are being
- * answered, and at most 100 times for connections without a request.
- */
-#define PAUSE_LOOKS       2000
-#define PAUSE_LOOKS_FRESH 100
-#define PAUSE_LOOKS_MIN   10
-#define PAUSE_LOOK_NS     2000000L
+/* How long lb_exporter_pause() waits: for answers, for connections without a request, at least. */
+#define PAUSE_MS       4000u
+#define PAUSE_FRESH_MS 200u
+#define PAUSE_MIN_MS   20u
+#define PAUSE_LOOK_NS  2000000L
 
 enum state {
 	FRESH = 0, /* connected, but no whole request has arrived */
@@ -75,6 +73,7 @@ struct lb_exporter {
 	struct lb_list clients;
 	uint32_t counts[STATES]; /* atomic: number of clients in each state */
 	bool paused;             /* atomic: clients with an answered request must reconnect */
+	uint64_t paused_ms;
 	struct lb_addr addr;
 	struct lb_exporter_opts opts; /* its address is <addr> above, its descriptor <fd> */
 	char policy[LB_PAGE_POLICY_MAX];
@@ -111,8 +110,11 @@ static enum MHD_Result exporter_send(struct MHD_Connection *c, const struct lb_e
 	enum MHD_Result result =
 		MHD_add_response_header(response, MHD_HTTP_HEADER_CONTENT_TYPE, type);
 
-	if (result == MHD_YES && status == MHD_HTTP_METHOD_NOT_ALLOWED)
+	if (result == MHD_YES && status == MHD_HTTP_METHOD_NOT_ALLOWED && !e->opts.answer)
 		result = MHD_add_response_header(response, MHD_HTTP_HEADER_ALLOW, "GET, HEAD");
+	/* A probe must reach the listener each time, because that is what a stop closes. */
+	if (result == MHD_YES && e->opts.answer)
+		result = MHD_add_response_header(response, MHD_HTTP_HEADER_CONNECTION, "close");
 	if (result == MHD_YES && e->opts.overview)
 		result = exporter_add_headers(response, e);
 	if (result == MHD_YES)
@@ -366,6 +368,33 @@ static enum MHD_Result exporter_answer_dashboard(struct MHD_Connection *c,
 	return strcmp(url, "/") ? exporter_answer_overview(c, e) : exporter_answer_page(c, e);
 }
 
+/* --- health ports ----------------------------------------------------------------------------- */
+
+static enum MHD_Result exporter_answer_probe(struct MHD_Connection *c, const struct lb_exporter *e,
+					     const char *url)
+{
+	struct MHD_Response *response;
+	struct lb_ready_answer answer;
+
+	e->opts.answer(e->opts.arg, &e->addr, url, &answer);
+	if (answer.metrics)
+		return exporter_answer_metrics(c, e);
+	response = MHD_create_response_from_buffer(answer.size, answer.body, MHD_RESPMEM_MUST_COPY);
+	return response ? exporter_send(c, e, answer.status, answer.type, response) : MHD_NO;
+}
+
+/* The library then reads what the client sends, and closes the connection. */
+static void exporter_greet(const struct lb_exporter *e, int fd)
+{
+	struct lb_ready_answer answer;
+
+	e->opts.answer(e->opts.arg, &e->addr, NULL, &answer);
+	if (!answer.status)
+		return;
+	(void)send(fd, answer.body, answer.size, MSG_NOSIGNAL | MSG_DONTWAIT);
+	shutdown(fd, SHUT_WR);
+}
+
 /* --- connections ------------------------------------------------------------------------------ */
 
 /* NULL: there was no memory for the client's entry. */
@@ -400,6 +429,11 @@ static bool exporter_expect(struct lb_exporter *e, struct client *client)
 	return false;
 }
 
+static uint32_t exporter_clients_max(const struct lb_exporter *e)
+{
+	return e->opts.answer ? LB_HEALTH_PORT_CLIENTS_MAX : CONNECTIONS_MAX;
+}
+
 static uint32_t exporter_count_clients(const struct lb_exporter *e)
 {
 	uint32_t n = 0;
@@ -431,8 +465,10 @@ static void exporter_begin(struct lb_exporter *e, struct MHD_Connection *c, stru
 	client->fd = MHD_get_connection_info(c, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd;
 	lb_list_append(&e->clients, &client->node);
 	__atomic_fetch_add(&e->counts[FRESH], 1, __ATOMIC_SEQ_CST);
-	if (exporter_count_clients(e) > CONNECTIONS_MAX)
+	if (exporter_count_clients(e) > exporter_clients_max(e))
 		exporter_turn_out(e);
+	if (e->opts.answer)
+		exporter_greet(e, client->fd);
 	*ret = client;
 }
 
@@ -478,7 +514,8 @@ static enum MHD_Result exporter_on_request(void *cls, struct MHD_Connection *c, 
 	if (!*request && !exporter_expect(e, exporter_client_of(c)))
 		return MHD_NO;
 	/* The answer comes before the body, so the library does not read the body. */
-	if (strcmp(method, MHD_HTTP_METHOD_GET) && strcmp(method, MHD_HTTP_METHOD_HEAD))
+	if (!e->opts.answer && strcmp(method, MHD_HTTP_METHOD_GET) &&
+	    strcmp(method, MHD_HTTP_METHOD_HEAD))
 		return exporter_answer_text(c, e, MHD_HTTP_METHOD_NOT_ALLOWED,
 					    "Only GET and HEAD.\n");
 	/* The first call has only the headers. An answer at this point would end the connection. */
@@ -490,6 +527,8 @@ static enum MHD_Result exporter_on_request(void *cls, struct MHD_Connection *c, 
 		*upload_len = 0; /* a GET with a body: skip it */
 		return MHD_YES;
 	}
+	if (e->opts.answer)
+		return exporter_answer_probe(c, e, url);
 	if (!strcmp(url, "/metrics"))
 		return exporter_answer_metrics(c, e);
 	if (!strcmp(url, "/healthz"))
@@ -537,7 +576,7 @@ static struct MHD_Daemon *exporter_start_daemon(struct lb_exporter *e, int fd)
 	/* MHD_USE_ERROR_LOG is not set: the library must not write to standard error. */
 	daemon = MHD_start_daemon(MHD_USE_INTERNAL_POLLING_THREAD | MHD_USE_POLL | MHD_USE_ITC, 0,
 				  NULL, NULL, exporter_on_request, e, MHD_OPTION_LISTEN_SOCKET, fd,
-				  MHD_OPTION_CONNECTION_LIMIT, 2 * CONNECTIONS_MAX,
+				  MHD_OPTION_CONNECTION_LIMIT, 2 * exporter_clients_max(e),
 				  MHD_OPTION_NOTIFY_CONNECTION, exporter_on_connection, e,
 				  MHD_OPTION_NOTIFY_COMPLETED, exporter_on_completed, e,
 				  MHD_OPTION_CONNECTION_TIMEOUT, IDLE_SECONDS, MHD_OPTION_END);
@@ -585,25 +624,32 @@ int lb_exporter_fd(const struct lb_exporter *e)
 	return e->fd;
 }
 
+void lb_exporter_stop_accepting(struct lb_exporter *e)
+{
+	if (!e->daemon || e->paused)
+		return;
+	(void)MHD_quiesce_daemon(e->daemon);
+	e->paused_ms = lb_clock_ms();
+	__atomic_store_n(&e->paused, true, __ATOMIC_SEQ_CST);
+}
+
+/* A connection that was accepted just before the pause may be counted a little later. */
+static bool exporter_is_awaited(const struct lb_exporter *e)
+{
+	uint64_t ms = lb_clock_ms() - e->paused_ms;
+
+	return ms < PAUSE_MIN_MS ||
+	       (ms < PAUSE_FRESH_MS && __atomic_load_n(&e->counts[FRESH], __ATOMIC_SEQ_CST)) ||
+	       (ms < PAUSE_MS && __atomic_load_n(&e->counts[ASKS], __ATOMIC_SEQ_CST));
+}
+
 void lb_exporter_pause(struct lb_exporter *e)
 {
 	const struct timespec look = {.tv_nsec = PAUSE_LOOK_NS};
 
-	if (!e->daemon || e->paused)
-		return;
-	(void)MHD_quiesce_daemon(e->daemon);
-	__atomic_store_n(&e->paused, true, __ATOMIC_SEQ_CST);
-	/*
-	 * A connection that was accepted just before the pause may be counted a little later, so
-	 * the loop runs at least PAUSE_LOOKS_MIN times.
-	 */
-	for (int i = 0; i < PAUSE_LOOKS; i++) {
+	lb_exporter_stop_accepting(e);
+	while (e->paused && exporter_is_awaited(e))
 		nanosleep(&look, NULL);
-		if (i >= PAUSE_LOOKS_MIN && !__atomic_load_n(&e->counts[ASKS], __ATOMIC_SEQ_CST) &&
-		    (i >= PAUSE_LOOKS_FRESH ||
-		     !__atomic_load_n(&e->counts[FRESH], __ATOMIC_SEQ_CST)))
-			return;
-	}
 }
 
 void lb_exporter_resume(struct lb_exporter *e)

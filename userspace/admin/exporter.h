@@ -6,6 +6,8 @@
  * /readyz?rule=NAME also asks whether that rule has a backend. If enabled, / is the dashboard,
  * which reads /overview.json. The endpoint has a thread of its own, serves a few connections at a
  * time and closes one after ten silent seconds. It cannot block a worker.
+ *
+ * With <answer>, it is a health port instead, and has no path of its own.
  */
 #ifndef LB_ADMIN_EXPORTER_H
 #define LB_ADMIN_EXPORTER_H
@@ -33,6 +35,9 @@ typedef bool (*lb_exporter_state_fn)(void *arg);
 typedef int (*lb_exporter_ready_fn)(void *arg, const char *rule, char why[LB_READY_WHY_MAX]);
 /* Returns /overview.json in *ret, from malloc(3). Called from the exporter's thread. */
 typedef int (*lb_exporter_overview_fn)(char **ret, size_t *len, void *arg);
+/* Answers as lb_ready_answer() does. Called from the exporter's thread. */
+typedef void (*lb_exporter_answer_fn)(void *arg, const struct lb_addr *addr, const char *path,
+				      struct lb_ready_answer *ret);
 
 struct lb_exporter_opts {
 	const struct lb_addr *addr;
@@ -42,6 +47,7 @@ struct lb_exporter_opts {
 	lb_exporter_overview_fn overview; /* NULL: no dashboard */
 	/* Whether the dashboard is on just now. Asked for its two paths only. NULL: it is. */
 	lb_exporter_state_fn has_page;
+	lb_exporter_answer_fn answer; /* of a health port, which needs only <render> beside it */
 	void *arg;
 	int fd; /* a listening socket for <addr>, always taken over; -1: none */
 };
@@ -63,6 +69,8 @@ int lb_exporter_fd(const struct lb_exporter *e);
  * request get 0.2 seconds to send one. lb_exporter_resume() accepts clients again.
  */
 void lb_exporter_pause(struct lb_exporter *e);
+/* Begins that pause, and returns at once. Its times count from now on. */
+void lb_exporter_stop_accepting(struct lb_exporter *e);
 void lb_exporter_resume(struct lb_exporter *e);
 /* Closes the listening socket after lb_exporter_pause(): the other daemon has taken it over. */
 void lb_exporter_leave(struct lb_exporter *e);

@@ -18,6 +18,7 @@
 #include "base/addr.h"
 #include "base/log.h"
 #include "config/edits.h"
+#include "config/health_port.h"
 #include "config/inputs.h"
 #include "config/notices.h"
 #include "config/rule_config.h"
@@ -130,6 +131,8 @@ struct lb_config {
 	struct lb_admin_config admin;
 	bool metrics_enabled;
 	struct lb_addr metrics_addr;
+	struct lb_health_port_config *health_ports;
+	size_t health_ports_count;
 	struct lb_cluster_config cluster;
 };
 

@@ -23,8 +23,8 @@ struct loader {
 	char *buffer;                /* LB_YAML_BYTES_MAX + 1 bytes, for one file at a time */
 	bool again; /* the caller brings the texts in their order, so no `include` is followed */
 	bool only_paths; /* the caller wants to know the inputs, and not what they say */
-	/* The top level and the rules of all files. */
-	struct lb_yaml_node *root, *rules;
+	/* The top level, the rules and the health ports of all files. */
+	struct lb_yaml_node *root, *rules, *health_ports;
 	/* For each key of <root>, the input that has it. */
 	size_t homes[LB_YAML_KEYS_MAX];
 	uint32_t lines; /* more than the last line of the files so far */
@@ -101,6 +101,21 @@ static int include_take_rules(struct loader *l, size_t input, struct lb_yaml_nod
 	return r;
 }
 
+static int include_take_health_ports(struct loader *l, struct lb_yaml_node *key,
+				     struct lb_yaml_node *list)
+{
+	const bool one = list->kind != LB_YAML_SEQUENCE;
+	int r = 0;
+
+	if (!l->health_ports) {
+		l->health_ports = lb_yaml_new(l->doc, LB_YAML_SEQUENCE, list);
+		r = l->health_ports ? lb_yaml_add(l->root, key, l->health_ports) : -ENOMEM;
+	}
+	for (size_t i = 0; i < (one ? 1 : list->count) && !r; i++)
+		r = lb_yaml_add(l->health_ports, NULL, one ? list : list->items[i]);
+	return r;
+}
+
 static int include_take_key(struct loader *l, size_t input, struct lb_yaml_node *key,
 			    struct lb_yaml_node *value)
 {
@@ -111,6 +126,8 @@ static int include_take_key(struct loader *l, size_t input, struct lb_yaml_node 
 		return 0;
 	if (!strcmp(key->text, "rules"))
 		return include_take_rules(l, input, key, value);
+	if (!strcmp(key->text, "health_ports"))
+		return include_take_health_ports(l, key, value);
 	for (size_t i = 0; i < l->root->count; i++) {
 		const struct lb_config_input *home = &l->inputs->all[l->homes[i]];
 
@@ -118,8 +135,8 @@ static int include_take_key(struct loader *l, size_t input, struct lb_yaml_node 
 			continue;
 		if (lb_schema_find(&lb_schema_root, key->text))
 			refuse(l, key, key->text,
-			       "is in %s:%u already; only rules and include may be in several "
-			       "files",
+			       "is in %s:%u already; only rules, health_ports and include may be "
+			       "in several files",
 			       home->path, l->root->keys[i]->line - home->lines_before);
 		return 0;
 	}

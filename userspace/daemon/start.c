@@ -308,6 +308,33 @@ void lb_start_exporter_again(struct lb_service *s)
 	lb_info("admin.metrics: served at %s", lb_addr_format(lb_exporter_addr(s->exporter), addr));
 }
 
+static void start_answer_probe(void *arg, const struct lb_addr *addr, const char *path,
+			       struct lb_ready_answer *ret)
+{
+	lb_ready_answer(arg, addr, path, ret);
+}
+
+static int start_open_health_port(struct lb_exporter **ret, struct lb_service *s,
+				  const struct lb_addr *addr, int fd)
+{
+	const struct lb_exporter_opts opts = {
+		.addr = addr,
+		.render = lb_metrics_render,
+		.answer = start_answer_probe,
+		.arg = s,
+		.fd = fd,
+	};
+
+	return lb_exporter_open(ret, &opts);
+}
+
+static const struct lb_health_server start_health_server = {
+	.open = start_open_health_port,
+	.stop_accepting = lb_exporter_stop_accepting,
+	.pause = lb_exporter_pause,
+	.close = lb_exporter_close,
+};
+
 static int start_open_admin(struct start *start)
 {
 	struct lb_service *s = start->s;
@@ -468,7 +495,7 @@ static int start_listen(struct start *start, struct lb_listen_fds *handed)
 	for (size_t i = 0; start->takeover && i < p->count && !err; i++)
 		if (p->all[i].kept)
 			err = lb_takeover_keep(start->takeover, p->all[i].at.addr);
-	return err;
+	return err ?: lb_health_ports_prepare(start->s, start->s->config, handed);
 }
 
 static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
@@ -613,6 +640,7 @@ int lb_start(struct lb_service **ret, const struct lb_config *config, struct lb_
 	s->name = opts->instance;
 	s->shares = opts->share;
 	s->place.fd = -1;
+	s->health_ports.server = &start_health_server;
 	start_note_self(&s->self, opts->argv);
 	s->workers_count = config->workers ? config->workers : start_count_cores();
 	if (s->workers_count > LB_WORKERS_MAX)
@@ -628,6 +656,8 @@ int lb_start(struct lb_service **ret, const struct lb_config *config, struct lb_
 	if (err)
 		return err;
 	__atomic_store_n(&s->up, true, __ATOMIC_RELEASE);
+	/* Probes have waited in the backlogs, so none of them finds a daemon that is starting. */
+	lb_health_ports_settle(s);
 	*ret = LB_TAKE_PTR(s);
 	return 0;
 }

@@ -43,8 +43,10 @@ uint64_t lb_stop_announce(struct lb_service *s)
 	if (!s->left_ms)
 		lb_rendezvous_set_stopping(s->rendezvous, true);
 	/* The daemon beside this one takes the metrics address, and says that it is ready. */
-	if (s->shares)
+	if (s->shares) {
 		lb_exporter_close(&s->exporter);
+		lb_health_ports_close(s);
+	}
 	s->exporter_waits = false;
 	return s->config->shutdown_delay_ms;
 }
@@ -65,6 +67,7 @@ static void stop_accepting(struct lb_service *s)
 	 */
 	lb_workers_sync(s->workers, s->workers_count);
 	lb_nat_service_close_path(s->nat_service);
+	lb_health_ports_close(s);
 }
 
 void lb_stop_drain(struct lb_service *s)
@@ -155,6 +158,7 @@ void lb_stop_free(struct lb_service **ps)
 	if (!s)
 		return;
 	*ps = NULL;
+	lb_health_ports_close(s);
 	lb_stop_halt(s);
 	lb_exporter_close(&s->exporter);
 	for (size_t i = 0; i < s->rules_count; i++)

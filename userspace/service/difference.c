@@ -69,7 +69,8 @@ static const char *const live[] = {
  * report their own changes.
  */
 static const char *const live_at_top[] = {
-	"log", "access_log", "acceleration", "shutdown_delay_ms", "graft.hook", "admin.page"};
+	"log",        "access_log", "acceleration", "shutdown_delay_ms",
+	"graft.hook", "admin.page", "health_ports"};
 
 struct walk {
 	lb_difference_fn tell;

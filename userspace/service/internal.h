@@ -9,6 +9,7 @@
 #include <pthread.h>
 
 #include "loop/thread.h"
+#include "service/health_ports.h"
 #include "service/place.h"
 #include "service/service.h"
 #include "tcp/nat/nat.h"
@@ -107,6 +108,7 @@ struct lb_service {
 	struct lb_exporter *exporter; /* NULL: metrics are not enabled, or not yet */
 	bool exporter_waits;          /* another daemon has the metrics address */
 	struct lb_admin *admin;       /* NULL: the admin socket is not enabled */
+	struct lb_health_ports health_ports;
 
 	/* --- the host --- */
 	struct lb_host_watch watch;

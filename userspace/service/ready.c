@@ -6,9 +6,12 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "service/internal.h"
+
 /* The backends of a rule, each counted once. */
 struct ready_tally {
 	uint32_t serving, down, taken_out;
+	uint32_t backups; /* of those that are serving */
 };
 
 /* Finds the rule in service with this name, or else the SNI route. The service is held. */
@@ -39,8 +42,10 @@ static void ready_count_pool(struct lb_pool *pool, struct ready_tally *tally)
 			tally->taken_out++;
 		else if (out & LB_BACKEND_DOWN)
 			tally->down++;
-		else
+		else {
 			tally->serving++;
+			tally->backups += pool->backends[i]->backup;
+		}
 	}
 	pthread_mutex_unlock(&pool->lock);
 }
@@ -97,4 +102,104 @@ int lb_ready_check(struct lb_service *s, const char *name, char why[LB_READY_WHY
 	}
 	lb_service_let_go(s);
 	return err;
+}
+
+/* --- health ports ----------------------------------------------------------------------------- */
+
+/* The backends that get clients now. Backups count only while no other backend is left. */
+static uint32_t ready_count_in_use(const struct lb_rule *rule)
+{
+	struct ready_tally tally = {};
+
+	ready_count_pool(rule->pool, &tally);
+	if (tally.serving > tally.backups)
+		return tally.serving - tally.backups;
+	return tally.backups && rule->config->backups == LB_BACKUPS_FIRST ? 1 : tally.backups;
+}
+
+/* A rule that has routes but no backends of its own counts those of its routes. */
+static uint32_t ready_count_named(const struct lb_service *s, const char *name)
+{
+	const struct lb_rule *rules, *rule = ready_find(s, name);
+	size_t count = lb_service_rules(s, &rules);
+	uint32_t sum = 0;
+
+	if (!rule)
+		return 0;
+	if (rule->config->backends_count)
+		return ready_count_in_use(rule);
+	for (size_t i = 0; i < count; i++)
+		if (rules[i].config && !lb_service_is_gone(s, i) && lb_rule_is(&rules[i], rule->id))
+			sum += ready_count_in_use(&rules[i]);
+	return sum;
+}
+
+static bool ready_meets_needs(const struct lb_service *s, const struct lb_health_path_config *path)
+{
+	for (size_t n = 0; n < path->needs_count; n++) {
+		uint32_t sum = 0;
+
+		for (size_t i = 0; i < path->needs[n].rules_count; i++)
+			sum += ready_count_named(s, path->needs[n].rules[i]);
+		if (sum < path->needs[n].backends)
+			return false;
+	}
+	return true;
+}
+
+const struct lb_health_port_config *lb_ready_find_port(const struct lb_config *config,
+						       const struct lb_addr *addr)
+{
+	for (size_t p = 0; p < config->health_ports_count; p++)
+		for (size_t i = 0; i < config->health_ports[p].listen_count; i++)
+			if (lb_addr_equal(&config->health_ports[p].listen[i], addr))
+				return &config->health_ports[p];
+	return NULL;
+}
+
+static const struct lb_health_path_config *ready_find_path(const struct lb_health_port_config *port,
+							   const char *path)
+{
+	for (size_t i = 0; port && i < port->paths_count; i++) {
+		const char *pattern = port->paths[i].path;
+		size_t last = strlen(pattern) - 1;
+
+		if (pattern[last] == '*' ? !strncmp(pattern, path, last) : !strcmp(pattern, path))
+			return &port->paths[i];
+	}
+	return NULL;
+}
+
+static void ready_set_answer(struct lb_ready_answer *answer, uint32_t status, const char *type,
+			     const struct lb_text *body)
+{
+	answer->status = status;
+	(void)snprintf(answer->type, sizeof(answer->type), "%s", type);
+	answer->size = body && body->data ? body->size : 0;
+	if (answer->size)
+		memcpy(answer->body, body->data, answer->size);
+}
+
+void lb_ready_answer(struct lb_service *s, const struct lb_addr *addr, const char *path,
+		     struct lb_ready_answer *ret)
+{
+	/* The last requests after an upgrade must not fail: the successor serves the rules. */
+	bool serves = lb_service_is_alive(s) &&
+		      (lb_service_is_ready(s) || __atomic_load_n(&s->successor, __ATOMIC_ACQUIRE));
+	const struct lb_health_port_config *port;
+	const struct lb_health_path_config *entry;
+
+	lb_service_hold(s);
+	port = lb_ready_find_port(s->config, addr);
+	entry = path ? ready_find_path(port, path) : NULL;
+	ret->metrics = entry && entry->metrics;
+	if (!path && port && !port->paths_count)
+		ready_set_answer(ret, 200, "", &port->greeting);
+	else if (!entry)
+		ready_set_answer(ret, path ? 404 : 0, "text/plain", NULL);
+	else if (entry->status < 400 && !(serves && ready_meets_needs(s, entry)))
+		ready_set_answer(ret, entry->fail_status, "text/plain", NULL);
+	else
+		ready_set_answer(ret, entry->status, entry->content_type, &entry->body);
+	lb_service_let_go(s);
 }

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Decides whether this node should get new clients: the answer of /readyz and `lbctl ready`. */
+/*
+ * Decides whether this node should get new clients: the answer of /readyz, of `lbctl ready` and of
+ * `health_ports`.
+ */
 #ifndef LB_SERVICE_READY_H
 #define LB_SERVICE_READY_H
 
@@ -16,5 +19,24 @@
  * name, or -EAGAIN. Any thread but a worker's; the service is not held.
  */
 int lb_ready_check(struct lb_service *s, const char *name, char why[LB_READY_WHY_MAX]);
+
+/* What a client of a health port gets. */
+struct lb_ready_answer {
+	uint32_t status;
+	bool metrics; /* in place of <body> */
+	char type[LB_HEALTH_PORT_TYPE_MAX + 1];
+	char body[LB_HEALTH_PORT_TEXT_MAX];
+	size_t size;
+};
+
+/* The health port of <config> that listens at <addr>, or NULL. */
+const struct lb_health_port_config *lb_ready_find_port(const struct lb_config *config,
+						       const struct lb_addr *addr);
+/*
+ * Answers a request for <path> at the health port <addr>. A <path> of NULL asks for the greeting;
+ * the status is 0 if the port has none. Any thread but a worker's; the service is not held.
+ */
+void lb_ready_answer(struct lb_service *s, const struct lb_addr *addr, const char *path,
+		     struct lb_ready_answer *ret);
 
 #endif

@@ -257,6 +257,7 @@ static void reload_abandon(struct plan *p)
 	for (size_t i = 0; i < p->count; i++)
 		lb_rule_abort(p->s, &p->targets[i]);
 	lb_sticky_tables_abort(p->s);
+	lb_health_ports_settle(p->s);
 }
 
 /* --- commit ----------------------------------------------------------------------------------- */
@@ -353,6 +354,7 @@ static void reload_commit(struct plan *p)
 		if (c->admission.acl_changed && c->rule->acl)
 			reload_check_flows(s, c);
 	}
+	lb_health_ports_settle(s);
 	lb_cluster_renew(s->cluster, s->config);
 	(void)lb_tls_secrets_read(s->secrets, lb_cluster_key_file(s->cluster));
 }
@@ -389,7 +391,7 @@ static int reload_load(struct lb_service *s, const struct lb_config_origin *orig
 	err = err ?: lb_sources_check(p.fresh) ?: lb_parts_prepare(s, p.fresh);
 	if (err)
 		return err;
-	err = reload_prepare(&p);
+	err = lb_health_ports_prepare(s, p.fresh, NULL) ?: reload_prepare(&p);
 	if (err) {
 		reload_abandon(&p);
 		return err;

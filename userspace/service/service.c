@@ -56,6 +56,7 @@ void lb_service_set_limits(struct lb_service *s)
 		needs.listeners +=
 			rule->addresses_count * (lb_config_is_udp(rule) ? 1 : s->workers_count);
 	}
+	needs.checks += s->config->health_ports_count ? LB_HEALTH_PORT_CLIENTS_MAX : 0;
 	lb_fd_budget_set(&s->limits.fds, lb_fds_raise_limit(), lb_fds_open(), &needs);
 }
 

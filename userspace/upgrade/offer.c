@@ -204,6 +204,9 @@ static int offer_send_listeners(struct lb_takeover_offer *o)
 	/* The workers run one after the other, because they share <b>. */
 	for (uint32_t i = 0; i < o->service->workers_count; i++)
 		lb_workers_do(&o->service->workers[i], 1, offer_add_listeners, &b);
+	for (size_t i = 0; i < o->service->health_ports.count; i++)
+		offer_add_listener(&b, &o->service->health_ports.all[i].addr,
+				   o->service->health_ports.all[i].fd);
 	offer_send_batch(&b);
 	return b.err;
 }

@@ -119,4 +119,5 @@ void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_ta
 		lb_instance_leave(s->instance);
 	}
 	lb_parts_leave(s);
+	lb_health_ports_close(s);
 }

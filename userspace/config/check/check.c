@@ -287,6 +287,7 @@ int lb_config_check(const struct lb_config *config, const struct lb_yaml_node *r
 	check_ports(&c, "graft", config->graft.port_min, config->graft.port_max);
 	check_ports(&c, "udp", config->udp.port_min, config->udp.port_max);
 	check_page(&c);
+	lb_config_check_health_ports(config, root, notices);
 	lb_config_check_ranges(config, root, notices);
 	err = lb_config_check_sni(config, root, notices);
 	err = err ? err : lb_config_check_affinity(config, root, notices);

@@ -60,6 +60,9 @@ int lb_config_check_addresses(const struct lb_config *config, const struct lb_ya
 /* The same for wide ranges of ports, in check/ranges.c. */
 void lb_config_check_ranges(const struct lb_config *config, const struct lb_yaml_node *root,
 			    struct lb_config_notices *notices);
+/* Checks `health_ports`. Implemented in check/health_ports.c; called by lb_config_check(). */
+void lb_config_check_health_ports(const struct lb_config *config, const struct lb_yaml_node *root,
+				  struct lb_config_notices *notices);
 
 /* Whether the rule or one of its SNI routes has a backend with `backup: true`. */
 bool lb_config_has_backup(const struct lb_rule_config *rule);

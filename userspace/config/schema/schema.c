@@ -59,6 +59,51 @@ static const struct lb_schema_key admin_keys[] = {
 };
 static const struct lb_schema_block admin_block = {KEYS(admin_keys)};
 
+static const struct lb_schema_key health_need_keys[] = {
+	{"rules", .type = LB_SCHEMA_STRING, LIST(lb_health_need_config, rules, char *),
+	 .or_one = true, RANGE(1, 383), ITEMS(1, 64), REQUIRED,
+	 .help = "Names of rules, or of routes as `RULE/ROUTE`. Their backends count together."},
+	{"backends", NUMBER(lb_health_need_config, backends), RANGE(1, 65535), .def = "1",
+	 .help = "Smallest number of these backends that must take clients."},
+};
+static const struct lb_schema_block health_need_block = {KEYS(health_need_keys),
+							 .shorthand = "rules"};
+
+static const struct lb_schema_key health_path_keys[] = {
+	{"path", STRING(lb_health_path_config, path), RANGE(1, 1024), REQUIRED,
+	 .help = "Path of the request, without its query. A `*` at the end stands for any text."},
+	{"status", NUMBER(lb_health_path_config, status), RANGE(200, 599), .def = "200",
+	 .help = "Status of the answer."},
+	{"body", TEXT(lb_health_path_config, body), RANGE(1, LB_HEALTH_PORT_TEXT_MAX),
+	 .help = "Body of the answer. Without this key it is empty."},
+	{"content_type", STRING(lb_health_path_config, content_type),
+	 RANGE(1, LB_HEALTH_PORT_TYPE_MAX), .def = "text/plain", .help = "Type of `body`."},
+	{"needs", .type = LB_SCHEMA_BLOCK, .block = &health_need_block, ITEMS(0, 64),
+	 LIST(lb_health_path_config, needs, struct lb_health_need_config),
+	 .help = "Conditions that must all hold. A name alone asks for one backend of that rule."},
+	{"fail_status", NUMBER(lb_health_path_config, fail_status), RANGE(400, 599), .def = "503",
+	 .help = "Replaces a `status` below 400 while one of `needs` fails, a worker stands still, "
+		 "or the daemon has been told to stop."},
+	{"metrics", BOOL(lb_health_path_config, metrics), .def = "false",
+	 .help = "Answer with the metrics for Prometheus. They need no password."},
+};
+static const struct lb_schema_block health_path_block = {KEYS(health_path_keys),
+							 .shorthand = "path"};
+
+static const struct lb_schema_key health_port_keys[] = {
+	{"listen", .type = LB_SCHEMA_ADDRESS, LIST(lb_health_port_config, listen, struct lb_addr),
+	 .or_one = true, ITEMS(1, LB_HEALTH_PORT_ADDRESSES_MAX), REQUIRED, .scheme = "tcp",
+	 .help = "TCP addresses of this health port."},
+	{"paths", .type = LB_SCHEMA_BLOCK, .block = &health_path_block, ITEMS(0, 256),
+	 LIST(lb_health_port_config, paths, struct lb_health_path_config),
+	 .help = "Answers to HTTP requests of any method. The first entry that matches holds, and "
+		 "other paths get 404."},
+	{"greeting", TEXT(lb_health_port_config, greeting), RANGE(0, LB_HEALTH_PORT_TEXT_MAX),
+	 .help = "In place of `paths`: a text that each client gets as soon as it has connected. "
+		 "The connection then ends."},
+};
+static const struct lb_schema_block health_port_block = {KEYS(health_port_keys)};
+
 static const struct lb_schema_key cluster_keys[] = {
 	{SWITCH(lb_cluster_config), .help = "Connect this node to the other nodes."},
 	{"name", STRING(lb_cluster_config, name), RANGE(1, 63), .otherwise = "the host name",
@@ -175,6 +220,10 @@ static const struct lb_schema_key root_keys[] = {
 	{"udp", BLOCK(lb_config, udp, udp_block), .rare = true,
 	 .help = "Resources of the rules with `protocol: udp`."},
 	{"admin", SAME_STRUCT(admin_block), .help = "Access for `lbctl`, monitoring and browsers."},
+	{"health_ports", .type = LB_SCHEMA_BLOCK, .block = &health_port_block, RARE,
+	 ITEMS(0, LB_HEALTH_PORTS_MAX), LIST(lb_config, health_ports, struct lb_health_port_config),
+	 .help = "Further addresses and paths at which the daemon answers the health checks of "
+		 "others. See docs/operations.md."},
 	{"cluster", BLOCK(lb_config, cluster, cluster_block),
 	 .help = "Connection to other load balancers, for shared limits and health checks."},
 	{"defaults", SAME_STRUCT(defaults_block), RARE, .otherwise = "none",
