@@ -5,11 +5,18 @@
 #   127.0.0.1:9091
 # original:55: note: `server`: variables stay variables: set them for --check, and for the service
 #   in /etc/default/layer4-lb
-# original:4: note: left out, because clients do not notice it: daemon (line 4), listen stats (19)
+# original:4: note: left out, because clients do not notice it: daemon (line 4)
+
+access_log: {path: "udp://192.0.2.9:514", facility: local3}
 
 admin: {page: true}
 
-access_log: {path: "udp://192.0.2.9:514", facility: local3}
+health_ports:
+  - listen: ["0.0.0.0:7000"]
+    paths:
+      - path: "/*"
+        status: 401
+        body: "layer4-lb has its dashboard and metrics at admin.metrics.\n"
 
 defaults:
   queue: {max: 2000, timeout_ms: 1h}

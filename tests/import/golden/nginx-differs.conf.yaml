@@ -1,9 +1,10 @@
-# Imported from original, with 15 differences. `man lb-import` says what differs for every file.
-# original:13: differs: `return` has no counterpart and is left out [outage]
-# original:13: differs: `server`: this server is left out: no client of it reaches a backend [other]
+# Imported from original, with 13 differences. `man lb-import` says what differs for every file.
 # original:14: differs: `server`: the rule port-8 is left out: cert: missing; tls needs cert or
 #   certificates [other]
 # original:17: note: left out, because clients do not notice it: zone (line 17)
+
+health_ports:
+  - {listen: ["0.0.0.0:7"], greeting: hello}
 
 defaults:
   timeouts: {connect_ms: 1min, idle_ms: 10min}

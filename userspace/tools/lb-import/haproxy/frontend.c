@@ -230,43 +230,19 @@ static void frontend_limit(struct frontend *f)
 	lb_node_time(f->rule, "queue.timeout_ms", LB_HOUR);
 }
 
-/* A frontend without servers may still answer by itself. */
-static void frontend_without_servers(struct frontend *f, const struct lb_stmt *backend)
-{
-	const char *pages = "stats enable|stats uri|stats auth|stats realm|http-request "
-			    "use-service prometheus-exporter";
-	const struct lb_stmt *page =
-		lb_stmt_setting(backend, pages) ?: lb_stmt_setting(f->s, pages);
-	const struct lb_stmt *monitor = lb_stmt_setting(f->s, "monitor-uri|mode health");
-
-	lb_node_move(f->rule, NULL);
-	if (monitor && !page) {
-		lb_remark_differs(monitor,
-				  "this port is left out: ask /readyz at `admin.metrics` instead");
-	} else if (page) {
-		lb_node_word(f->s->job->root, "admin.page", "true");
-		lb_remark_note(page, "dashboard and metrics are at `admin.metrics` instead, by "
-				     "default 127.0.0.1:9091");
-	} else {
-		lb_remark_differs(f->s, "%s is left out: no client of it reaches a server",
-				  lb_stmt_word(f->s, 1));
-	}
-}
-
 static void frontend_fill_rule(struct frontend *f, const struct lb_haproxy_bind *bind)
 {
-	const struct lb_stmt *idle;
-
 	lb_haproxy_bind_options(f->rule, bind);
 	f->routes = (struct lb_array){0};
 	frontend_find_routes(f);
 	lb_sni_routes_fit(&f->routes);
-	idle = f->fallback;
 	if (!frontend_has_servers(f->fallback))
 		f->fallback = NULL;
 	frontend_write_routes(f);
 	if (!lb_node_get(f->rule, "sni") && !lb_node_get(f->rule, "backends")) {
-		frontend_without_servers(f, idle);
+		lb_node_move(f->rule, NULL);
+		lb_remark_outage(f->s, "%s is left out: no client of it reaches a server",
+				 lb_stmt_word(f->s, 1));
 		return;
 	}
 	if (lb_node_get(f->rule, "tls") || lb_node_get(f->rule, "backend_tls"))

@@ -7,6 +7,8 @@
 
 #include <string.h>
 
+#include "tools/lb-import/haproxy/health_port.h"
+
 #define GLOBAL_CARRIED \
 	"maxconn|log|setenv|presetenv|crt-base|ca-base|ssl-default-bind-*|ssl-server-verify"
 #define GLOBAL_HARMLESS                                                                           \
@@ -128,7 +130,7 @@ void lb_haproxy_translate(const struct lb_stmt *root)
 		const struct lb_node *rules = lb_node_get(job->root, "rules");
 		size_t before = rules ? rules->count : 0;
 
-		if (!lb_stmt_is(s, "frontend|listen") ||
+		if (!lb_stmt_is(s, "frontend|listen") || lb_haproxy_is_health_port(s) ||
 		    lb_stmt_is(lb_stmt_setting(s, "disabled|enabled"), "disabled"))
 			continue;
 		lb_haproxy_frontend(s, &used);
@@ -142,6 +144,8 @@ void lb_haproxy_translate(const struct lb_stmt *root)
 	lb_stmt_each (s, root) {
 		if (lb_stmt_is(s, "global"))
 			haproxy_account_for_global(s);
+		else if (lb_haproxy_is_health_port(s))
+			lb_haproxy_health_port(s);
 		else if (lb_stmt_is(s, "defaults") || haproxy_is_in(&used, s))
 			haproxy_account_for_proxy(s);
 		else if (lb_stmt_is(s, "log-forward|program"))

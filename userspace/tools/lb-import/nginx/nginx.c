@@ -8,6 +8,7 @@
 #include <string.h>
 
 #include "tools/lb-import/clients.h"
+#include "tools/lb-import/nginx/health_port.h"
 #include "tools/lb-import/source.h"
 
 #define MAIN_HARMLESS                                                                        \
@@ -354,7 +355,7 @@ static void nginx_stream(const struct lb_stmt *stream)
 	lb_stmt_each (server, stream) {
 		unsigned int done = 0;
 
-		if (!lb_stmt_is(server, "server"))
+		if (!lb_stmt_is(server, "server") || lb_nginx_greeting(server))
 			continue;
 		lb_stmt_each (s, server) {
 			if (!lb_stmt_is(s, "listen") || (done & 1u << nginx_kind_of(s)))
@@ -370,13 +371,13 @@ static void nginx_stream(const struct lb_stmt *stream)
 	nginx_account_for(stream);
 }
 
-/* Whether the block `http` may serve clients, itself or by the files that it includes. */
+/* Whether `mail` has servers, or `http` includes files that may have some. */
 static bool nginx_has_sites(const struct lb_stmt *block)
 {
 	lb_stmt_each (s, block) {
 		const char *path = lb_stmt_word(s, 1);
 
-		if (lb_stmt_is(s, "server"))
+		if (lb_stmt_is(s, "server") && !lb_stmt_is(block, "http"))
 			return true;
 		if (!lb_stmt_is(s, "include") || strstr(path, "mime.types"))
 			continue;
@@ -395,6 +396,8 @@ void lb_nginx_translate(const struct lb_stmt *root)
 		return;
 	}
 	lb_stmt_each (s, root) {
+		if (lb_stmt_is(s, "http"))
+			lb_nginx_health_ports(s);
 		if (lb_stmt_is(s, "stream"))
 			nginx_stream(s);
 		else if (lb_stmt_is(s, "http|mail") && nginx_has_sites(s))
