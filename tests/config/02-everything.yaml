@@ -62,8 +62,15 @@ rules:
       cert: a.pem
       ocsp: a.der
       key: a.key
-      certificates: [{cert: b.pem, key: b.key, ocsp: b.der}, {cert: c.pem, key: c.key}]
-      min_version: 1.3
+      certificates: [{cert: b.pem, key: b.key, ocsp: b.der}, {cert: c.pem, key: c.key, names: ["*.c.example"]}]
+      strict_sni: true
+      min_version: 1.1
+      max_version: 1.2
+      prefer_client_ciphers: true
+      dhparam: ffdhe2048
+      other_alpn: ignore
+      verify_depth: 2
+      session_cache: 1000
       ciphers: "ECDHE+AESGCM"
       alpn: [h2, http/1.1]
       client_ca: clients.pem
@@ -74,7 +81,9 @@ rules:
       share_tickets: true
       ktls: off
     backend_tls: {enabled: true, ignore_verify: true, ca: ca.pem, name: backend.example.org,
-                  client_cert: me.pem, client_key: me.key, crl: gone.pem, ktls: off}
+                  client_cert: me.pem, client_key: me.key, crl: gone.pem, ktls: off, verify_name: false,
+                  send_name: client, verify_depth: 1, min_version: 1.0, max_version: 1.2, ciphers: HIGH,
+                  groups: P-256, alpn: none}
     rate_limit: {enabled: true, connections_per_second: 1000, burst: 2000, ipv6_prefix: 56, cluster: true,
                  refuse: drop}
     bandwidth_limit:

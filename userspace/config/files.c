@@ -5,8 +5,10 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+#include "base/cleanup.h"
 #include "config/probe.h"
 #include "config/sni_routes.h"
+#include "config/tls_files.h"
 
 struct visit {
 	lb_config_file_fn fn;
@@ -28,19 +30,45 @@ files_visit(const struct visit *v, const char *path, const char *fmt, ...)
 	v->fn(v->arg, key, path);
 }
 
+struct visit_of_folder {
+	const struct visit *visit;
+	const char *block;
+};
+
+static int files_visit_in_folder(void *arg, const struct lb_certificate_config *c)
+{
+	const struct visit_of_folder *of = arg;
+	const char *const paths[] = {c->cert, c->key, c->ocsp};
+
+	for (size_t i = 0; i < LB_ARRAY_SIZE(paths); i++)
+		files_visit(of->visit, paths[i], "%s.cert", of->block);
+	return 0;
+}
+
+/* <block> is the whole path of the mapping that has the keys of <c>. */
+static void files_visit_certificate(const struct visit *v, const struct lb_certificate_config *c,
+				    const char *block)
+{
+	files_visit(v, c->cert, "%s.cert", block);
+	files_visit(v, c->key, "%s.key", block);
+	files_visit(v, c->ocsp, "%s.ocsp", block);
+	(void)lb_config_each_in_folder(c, files_visit_in_folder,
+				       &(struct visit_of_folder){v, block});
+}
+
 static void files_visit_tls(const struct visit *v, const struct lb_tls_config *tls, size_t rule)
 {
-	files_visit(v, tls->cert, "rules[%zu].tls.cert", rule);
-	files_visit(v, tls->key, "rules[%zu].tls.key", rule);
-	files_visit(v, tls->ocsp, "rules[%zu].tls.ocsp", rule);
-	files_visit(v, tls->client_ca, "rules[%zu].tls.client_ca", rule);
-	files_visit(v, tls->client_crl, "rules[%zu].tls.client_crl", rule);
-	for (size_t i = 0; i < tls->certificates_count; i++) {
-		const struct lb_certificate_config *c = &tls->certificates[i];
+	const struct lb_certificate_config own = lb_config_own_certificate(tls);
+	char block[LB_CONFIG_FILE_KEY_BYTES];
+	int length = snprintf(block, sizeof(block), "rules[%zu].tls", rule);
 
-		files_visit(v, c->cert, "rules[%zu].tls.certificates[%zu].cert", rule, i);
-		files_visit(v, c->key, "rules[%zu].tls.certificates[%zu].key", rule, i);
-		files_visit(v, c->ocsp, "rules[%zu].tls.certificates[%zu].ocsp", rule, i);
+	files_visit_certificate(v, &own, block);
+	files_visit(v, tls->client_ca, "%s.client_ca", block);
+	files_visit(v, tls->client_crl, "%s.client_crl", block);
+	files_visit(v, lb_config_dhparam_file(tls), "%s.dhparam", block);
+	for (size_t i = 0; i < tls->certificates_count; i++) {
+		snprintf(block + length, sizeof(block) - (size_t)length, ".certificates[%zu]", i);
+		files_visit_certificate(v, &tls->certificates[i], block);
 	}
 }
 

@@ -49,8 +49,24 @@ enum lb_proxy_protocol {
 };
 
 enum lb_tls_version {
-	LB_TLS_VERSION_1_2 = 0,
+	LB_TLS_VERSION_1_0,
+	LB_TLS_VERSION_1_1,
+	LB_TLS_VERSION_1_2,
 	LB_TLS_VERSION_1_3,
+};
+
+/* What happens to a client that offers none of the protocols in `tls.alpn`. */
+enum lb_other_alpn { LB_OTHER_ALPN_REFUSE, LB_OTHER_ALPN_IGNORE };
+
+/* Which server name (SNI) a backend is sent. */
+enum lb_send_name { LB_SEND_NAME_OWN, LB_SEND_NAME_CLIENT, LB_SEND_NAME_NONE };
+
+/* The keys that `tls` and `backend_tls` share. */
+struct lb_tls_policy_config {
+	enum lb_tls_version min_version, max_version;
+	char *ciphers; /* NULL: the default */
+	char *groups;  /* NULL: the default */
+	uint32_t verify_depth;
 };
 
 /* Whether the kernel may encrypt the data that is sent over TLS (kTLS). */
@@ -192,8 +208,14 @@ struct lb_backend_tls_config {
 	char *ca; /* NULL: the CA certificates of the system */
 	char *crl;
 	char *name; /* NULL: the backend's tls_name, else its host */
+	bool verify_name;
+	enum lb_send_name send_name;
 	char *client_cert;
 	char *client_key;
+	struct lb_tls_policy_config policy;
+	char **alpn; /* none: the protocol of the client, unless <no_alpn> */
+	size_t alpn_count;
+	bool no_alpn;
 	enum lb_ktls_use ktls;
 	/* Digest of the files above, set by <extra_check> of lb_config_load(). */
 	uint8_t files[LB_FILES_DIGEST_BYTES];
@@ -285,7 +307,9 @@ struct lb_sticky_config {
 struct lb_certificate_config {
 	char *cert;
 	char *key;
-	char *ocsp; /* NULL: nothing is stapled */
+	char *ocsp;   /* NULL: nothing is stapled */
+	char **names; /* none: those in the certificate */
+	size_t names_count;
 };
 
 struct lb_tls_config {
@@ -295,15 +319,18 @@ struct lb_tls_config {
 	char *ocsp;
 	struct lb_certificate_config *certificates; /* chosen by SNI */
 	size_t certificates_count;
-	enum lb_tls_version min_version;
-	char *ciphers; /* NULL: the built-in list */
-	char *groups;  /* NULL: the built-in list */
+	bool strict_sni;
+	struct lb_tls_policy_config policy;
+	bool prefer_client_ciphers;
+	char *dhparam; /* NULL: no DHE; see lb_config_dhparam_file() */
 	char **alpn;
 	size_t alpn_count;
+	enum lb_other_alpn other_alpn;
 	char *client_ca; /* NULL: clients need no certificate */
 	char *client_crl;
 	enum lb_client_auth client_auth;
 	bool session_tickets;
+	uint32_t session_cache;
 	bool share_tickets; /* share ticket keys with the other nodes of the cluster */
 	enum lb_ktls_use ktls;
 	/* Digest of the files above, set by <extra_check> of lb_config_load(). */

@@ -21,6 +21,7 @@
 #include "tls/authorities.h"
 #include "tls/expiry.h"
 #include "tls/names.h"
+#include "tls/policy.h"
 
 #define SLOTS 256u
 /* Length byte and name of a protocol (ALPN). The name has 255 bytes at most. */
@@ -37,6 +38,9 @@ struct slot {
 struct lb_backend_tls {
 	uint32_t holders; /* atomic */
 	char *name;       /* server name to request and verify; NULL: the name of each backend */
+	enum lb_send_name send_name;
+	bool verify_name;
+	bool passes_alpn; /* a backend is offered the protocol of the client */
 	SSL_CTX *ctx;
 	struct lb_expiries expiries;
 	pthread_mutex_t lock;
@@ -140,6 +144,20 @@ bool lb_backend_tls_trusts_nobody(const struct lb_backend_tls *tls)
 	       !sk_X509_OBJECT_num(X509_STORE_get0_objects(SSL_CTX_get_cert_store(tls->ctx)));
 }
 
+/* Makes every connection offer the protocols of `alpn`. */
+static int backend_tls_set_alpn(struct lb_backend_tls *tls,
+				const struct lb_backend_tls_config *config)
+{
+	struct lb_tls_alpn alpn;
+	int err = lb_tls_alpn_init(&alpn, config->alpn, config->alpn_count);
+
+	tls->passes_alpn = !config->alpn_count && !config->no_alpn;
+	if (!err && SSL_CTX_set_alpn_protos(tls->ctx, alpn.list, alpn.size))
+		err = -ENOMEM;
+	free(alpn.list);
+	return err;
+}
+
 int lb_backend_tls_new(struct lb_backend_tls **ret, const struct lb_backend_tls_config *config,
 		       bool verify, struct lb_tls_problem *problem)
 {
@@ -153,6 +171,8 @@ int lb_backend_tls_new(struct lb_backend_tls **ret, const struct lb_backend_tls_
 	tls->holders = 1;
 	pthread_mutex_init(&tls->lock, NULL);
 	tls->name = config->name ? strdup(config->name) : NULL;
+	tls->send_name = config->send_name;
+	tls->verify_name = config->verify_name;
 	tls->ctx = lb_tls_context_new(TLS_client_method());
 	pthread_once(&once, backend_tls_find_index);
 	if (!tls->ctx || key_index < 0 || (config->name && !tls->name))
@@ -161,7 +181,11 @@ int lb_backend_tls_new(struct lb_backend_tls **ret, const struct lb_backend_tls_
 	SSL_CTX_set_session_cache_mode(tls->ctx,
 				       SSL_SESS_CACHE_CLIENT | SSL_SESS_CACHE_NO_INTERNAL);
 	SSL_CTX_sess_set_new_cb(tls->ctx, backend_tls_keep_session);
-	err = backend_tls_set_trust(tls, config, verify, problem);
+	err = lb_tls_policy_for_backends(tls->ctx, &config->policy, problem);
+	if (!err)
+		err = backend_tls_set_alpn(tls, config);
+	if (!err)
+		err = backend_tls_set_trust(tls, config, verify, problem);
 	if (!err && config->client_cert)
 		err = lb_tls_context_identify(tls->ctx, &own, problem);
 	if (!err && verify)
@@ -241,20 +265,28 @@ static const char *backend_tls_name_of(const struct lb_backend_tls *tls,
 	return b->tls_name ? b->tls_name : b->host;
 }
 
-/*
- * Sets the name to verify and to request (SNI). An IP address is verified as an address, and never
- * requested (RFC 6066, 3).
- */
-static bool backend_tls_set_name(SSL *ssl, const char *name)
+/* A server name and what is done with it. */
+struct server_name {
+	const char *text;
+	bool is_sent, is_verified;
+};
+
+static struct server_name backend_tls_own_name(const struct lb_backend_tls *tls, const char *text)
+{
+	return (struct server_name){text, tls->send_name == LB_SEND_NAME_OWN, tls->verify_name};
+}
+
+/* An IP address is verified as an address, and never requested (RFC 6066, 3). */
+static bool backend_tls_set_name(SSL *ssl, struct server_name name)
 {
 	X509_VERIFY_PARAM *param = SSL_get0_param(ssl);
 
-	if (X509_VERIFY_PARAM_set1_ip_asc(param, name) == 1)
-		return true;
+	if (X509_VERIFY_PARAM_set1_ip_asc(param, name.text) == 1)
+		return name.is_verified || X509_VERIFY_PARAM_set1_ip(param, NULL, 0) == 1;
 	ERR_clear_error();
 	X509_VERIFY_PARAM_set_hostflags(param, X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS);
-	return X509_VERIFY_PARAM_set1_host(param, name, 0) == 1 &&
-	       SSL_set_tlsext_host_name(ssl, name) == 1;
+	return (!name.is_verified || X509_VERIFY_PARAM_set1_host(param, name.text, 0) == 1) &&
+	       (!name.is_sent || SSL_set_tlsext_host_name(ssl, name.text) == 1);
 }
 
 /*
@@ -276,9 +308,12 @@ static size_t backend_tls_agreed_on(const SSL *ssl, unsigned char offer[OFFER_BY
 
 bool lb_backend_tls_agrees(const SSL *ssl, const SSL *client)
 {
+	const struct lb_backend_tls *tls = SSL_CTX_get_app_data(SSL_get_SSL_CTX(ssl));
 	unsigned char offered[OFFER_BYTES], taken[OFFER_BYTES];
 	size_t size = backend_tls_agreed_on(client, offered);
 
+	if (!tls->passes_alpn)
+		return true;
 	if (backend_tls_agreed_on(ssl, taken) > 1)
 		return !memcmp(taken, offered, size);
 	/*
@@ -288,14 +323,15 @@ bool lb_backend_tls_agrees(const SSL *ssl, const SSL *client)
 	return size != 3 || memcmp(offered, "\2h2", 3) != 0;
 }
 
-static uint64_t backend_tls_key_of(const struct lb_addr *addr, const char *name,
+static uint64_t backend_tls_key_of(const struct lb_addr *addr, struct server_name name,
 				   const unsigned char *offer)
 {
-	char text[LB_ADDR_STR_MAX + 256 + OFFER_BYTES];
+	char text[LB_ADDR_STR_MAX + sizeof("/00/") + NAME_BYTES + OFFER_BYTES];
 	int n;
 
 	n = snprintf(text, LB_ADDR_STR_MAX, "%s", lb_addr_format(addr, (char[LB_ADDR_STR_MAX]){0}));
-	n += snprintf(text + n, sizeof(text) - (size_t)n, "/%s/%.*s", name, offer[0], offer + 1);
+	n += snprintf(text + n, sizeof(text) - (size_t)n, "/%d%d%s/%.*s", name.is_sent,
+		      name.is_verified, name.text, offer[0], offer + 1);
 	return lb_hash(text, (size_t)n);
 }
 
@@ -304,7 +340,7 @@ static uint64_t backend_tls_key_of(const struct lb_addr *addr, const char *name,
  * has <size> bytes: the length of a protocol's name, then the name.
  */
 static SSL *backend_tls_open(struct lb_backend_tls *tls, int fd, const struct lb_addr *addr,
-			     const char *server, const unsigned char *offer, size_t size)
+			     struct server_name server, const unsigned char *offer, size_t size)
 {
 	char name[NAME_BYTES];
 	uint64_t *key = malloc(sizeof(*key));
@@ -315,11 +351,12 @@ static SSL *backend_tls_open(struct lb_backend_tls *tls, int fd, const struct lb
 		SSL_free(ssl);
 		return NULL;
 	}
-	snprintf(name, sizeof(name), "%.*s", (int)lb_tls_name_length(server), server);
-	*key = backend_tls_key_of(addr, name, offer);
+	snprintf(name, sizeof(name), "%.*s", (int)lb_tls_name_length(server.text), server.text);
+	server.text = name;
+	*key = backend_tls_key_of(addr, server, offer);
 	/* SSL_set_alpn_protos() returns 0 on success, unlike the calls after it. */
 	if ((size > 1 && SSL_set_alpn_protos(ssl, offer, (unsigned int)size)) ||
-	    !backend_tls_set_name(ssl, name) || SSL_set_fd(ssl, fd) != 1) {
+	    !backend_tls_set_name(ssl, server) || SSL_set_fd(ssl, fd) != 1) {
 		SSL_free(ssl);
 		return NULL;
 	}
@@ -332,9 +369,14 @@ SSL *lb_backend_tls_open(struct lb_backend_tls *tls, int fd, const struct lb_bac
 			 const struct lb_addr *addr, const SSL *client)
 {
 	unsigned char offer[OFFER_BYTES];
-	size_t size = backend_tls_agreed_on(client, offer);
+	size_t size = backend_tls_agreed_on(tls->passes_alpn ? client : NULL, offer);
+	struct server_name name = backend_tls_own_name(tls, backend_tls_name_of(tls, b));
+	const char *asked = client ? SSL_get_servername(client, TLSEXT_NAMETYPE_host_name) : NULL;
 
-	return backend_tls_open(tls, fd, addr, backend_tls_name_of(tls, b), offer, size);
+	/* To OpenSSL, an empty name means any name, and ".parent" any name below that. */
+	if (tls->send_name == LB_SEND_NAME_CLIENT && asked && *asked && *asked != '.')
+		name = (struct server_name){asked, .is_sent = true, .is_verified = true};
+	return backend_tls_open(tls, fd, addr, name, offer, size);
 }
 
 SSL *lb_backend_tls_open_check(struct lb_backend_tls *tls, int fd, const struct lb_addr *addr,
@@ -346,7 +388,7 @@ SSL *lb_backend_tls_open_check(struct lb_backend_tls *tls, int fd, const struct 
 	offer[0] = (unsigned char)len;
 	if (len)
 		memcpy(offer + 1, protocol, len);
-	return backend_tls_open(tls, fd, addr, name, offer, 1 + len);
+	return backend_tls_open(tls, fd, addr, backend_tls_own_name(tls, name), offer, 1 + len);
 }
 
 void lb_backend_tls_defer_trust(SSL *ssl)

@@ -48,18 +48,18 @@ const struct lb_expiries *lb_backend_tls_expiries(const struct lb_backend_tls *t
 
 /*
  * Makes a TLS connection over <fd>, which is connected to <b> at <addr> and stays the caller's. The
- * server name that is requested and verified is that of the rule, else the backend's `tls_name`,
- * else its host.
+ * server name is that of the rule, else the backend's `tls_name`, else its host. `send_name` and
+ * `verify_name` say how it is used.
  *
- * The connection offers only the protocol (ALPN) that <client> has agreed on, because the bytes of
- * that client are passed on unchanged. <client> is NULL if there is none. Returns NULL without
- * memory.
+ * Without `alpn`, the connection offers only the protocol that <client> has agreed on, because the
+ * bytes of that client are passed on unchanged. <client> is NULL if there is none. Returns NULL
+ * without memory.
  */
 SSL *lb_backend_tls_open(struct lb_backend_tls *tls, int fd, const struct lb_backend_config *b,
 			 const struct lb_addr *addr, const SSL *client);
 /*
  * The same for a health check, which has no client. <name> is the server name. <protocol> is
- * offered (ALPN) and has less than 256 bytes; NULL: none.
+ * offered (ALPN) and has less than 256 bytes; NULL: those of `alpn`.
  */
 SSL *lb_backend_tls_open_check(struct lb_backend_tls *tls, int fd, const struct lb_addr *addr,
 			       const char *name, const char *protocol);

@@ -31,7 +31,6 @@ SSL_CTX *lb_tls_context_new(const SSL_METHOD *method)
 
 	if (!ctx)
 		return NULL;
-	(void)SSL_CTX_set_min_proto_version(ctx, TLS1_2_VERSION);
 	SSL_CTX_set_options(ctx, SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
 	SSL_CTX_set_mode(ctx, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER |
 				      SSL_MODE_RELEASE_BUFFERS);
@@ -74,8 +73,7 @@ static void context_pem_close(struct pem *p)
 
 #define AUTO_PEM __attribute__((cleanup(context_pem_close)))
 
-static int __attribute__((format(printf, 3, 4)))
-context_complain(struct lb_tls_problem *problem, const char *key, const char *fmt, ...)
+int lb_tls_context_complain(struct lb_tls_problem *problem, const char *key, const char *fmt, ...)
 {
 	va_list args;
 
@@ -107,8 +105,8 @@ static int context_file_read(struct pem *p, const char *key, const char *path,
 	if (!err)
 		err = lb_read_all(fd, p->data, FILE_BYTES_MAX, &p->size);
 	if (err)
-		return context_complain(problem, key, "%s: cannot be read: %s", path,
-					lb_file_problem(err));
+		return lb_tls_context_complain(problem, key, "%s: cannot be read: %s", path,
+					       lb_file_problem(err));
 	return 0;
 }
 
@@ -122,9 +120,10 @@ static int context_pem_open(struct pem *p, const char *key, const char *path,
 		return err;
 	err = lb_pem_tidy(p->data, p->size, &p->tidy, &p->tidy_size, &fault);
 	if (err == -EINVAL && fault.line)
-		return context_complain(problem, key, "%s:%zu: %s", path, fault.line, fault.text);
+		return lb_tls_context_complain(problem, key, "%s:%zu: %s", path, fault.line,
+					       fault.text);
 	if (err == -EINVAL)
-		return context_complain(problem, key, "%s: %s", path, fault.text);
+		return lb_tls_context_complain(problem, key, "%s: %s", path, fault.text);
 	if (err)
 		return err;
 	p->bio = BIO_new_mem_buf(p->tidy, (int)p->tidy_size);
@@ -142,8 +141,8 @@ static int context_complain_kind(struct lb_tls_problem *problem, const char *key
 	};
 	const char *guess = lb_pem_guess(wanted, p->data, p->size, p->tidy, p->tidy_size);
 
-	return context_complain(problem, key, "%s: holds no PEM %s%s%s", path, names[wanted],
-				guess ? ": " : "", guess ? guess : "");
+	return lb_tls_context_complain(problem, key, "%s: holds no PEM %s%s%s", path, names[wanted],
+				       guess ? ": " : "", guess ? guess : "");
 }
 
 int lb_tls_context_read(const char *key, const char *path, unsigned char **data, long *size,
@@ -160,6 +159,36 @@ int lb_tls_context_read(const char *key, const char *path, unsigned char **data,
 	memcpy(*data, pem.data, pem.size);
 	*size = (long)pem.size;
 	return 0;
+}
+
+/* Called when OpenSSL needs a passphrase. Gives none, and sets the flag <asked>. */
+static int context_no_passphrase(char *buf, int size, int writing, void *asked)
+{
+	*(bool *)asked = true;
+	return -1;
+}
+
+int lb_tls_context_read_dh(const char *key, const char *path, EVP_PKEY **ret,
+			   struct lb_tls_problem *problem)
+{
+	AUTO_PEM struct pem pem = {0};
+	const unsigned char *at;
+	unsigned char *der = NULL;
+	long size = 0;
+	int err = context_pem_open(&pem, key, path, problem);
+
+	if (err)
+		return err;
+	if (PEM_bytes_read_bio(&der, &size, NULL, PEM_STRING_DHPARAMS, pem.bio,
+			       context_no_passphrase, &(bool){false}) != 1)
+		return lb_tls_context_complain(problem, key, "%s: holds no PEM DH parameters",
+					       path);
+	at = der;
+	*ret = d2i_KeyParams(EVP_PKEY_DH, NULL, &at, size);
+	OPENSSL_free(der);
+	return *ret ? 0
+		    : lb_tls_context_complain(problem, key, "%s: the DH parameters are broken",
+					      path);
 }
 
 static bool context_digest_file(EVP_MD_CTX *md, const char *path)
@@ -187,17 +216,31 @@ static bool context_digest_file(EVP_MD_CTX *md, const char *path)
 	return EVP_DigestUpdate(md, &size, sizeof(size)) == 1;
 }
 
-int lb_tls_context_digest(const char *const *paths, size_t count,
+/* <before> is an earlier digest to include, or NULL. */
+static int context_digest(const uint8_t *before, const char *const *paths, size_t count,
 			  uint8_t digest[LB_FILES_DIGEST_BYTES])
 {
 	EVP_MD_CTX *md = EVP_MD_CTX_new();
 	bool good = md && EVP_DigestInit_ex(md, EVP_sha256(), NULL) == 1;
 
+	good = good && (!before || EVP_DigestUpdate(md, before, LB_FILES_DIGEST_BYTES) == 1);
 	for (size_t i = 0; i < count && good; i++)
 		good = context_digest_file(md, paths[i]);
 	good = good && EVP_DigestFinal_ex(md, digest, NULL) == 1;
 	EVP_MD_CTX_free(md);
 	return good ? 0 : -ENOMEM;
+}
+
+int lb_tls_context_digest(const char *const *paths, size_t count,
+			  uint8_t digest[LB_FILES_DIGEST_BYTES])
+{
+	return context_digest(NULL, paths, count, digest);
+}
+
+int lb_tls_context_digest_more(const char *const *paths, size_t count,
+			       uint8_t digest[LB_FILES_DIGEST_BYTES])
+{
+	return context_digest(digest, paths, count, digest);
 }
 
 /*
@@ -212,13 +255,6 @@ static bool context_is_end(void)
 }
 
 /* --- certificate and key ---------------------------------------------------------------------- */
-
-/* Called when OpenSSL needs a passphrase. Gives none, and sets the flag <asked>. */
-static int context_no_passphrase(char *buf, int size, int writing, void *asked)
-{
-	*(bool *)asked = true;
-	return -1;
-}
 
 static int context_use_chain(SSL_CTX *ctx, const struct lb_tls_identity *files,
 			     struct lb_tls_problem *problem)
@@ -237,19 +273,21 @@ static int context_use_chain(SSL_CTX *ctx, const struct lb_tls_identity *files,
 	err = SSL_CTX_use_certificate(ctx, cert) == 1 ? 0 : -EINVAL;
 	X509_free(cert);
 	if (err)
-		return context_complain(problem, files->cert_key, "%s: OpenSSL refuses it: %s",
-					files->cert, context_openssl_reason());
+		return lb_tls_context_complain(problem, files->cert_key,
+					       "%s: OpenSSL refuses it: %s", files->cert,
+					       context_openssl_reason());
 	while ((cert = PEM_read_bio_X509(pem.bio, NULL, context_no_passphrase, &(bool){false}))) {
 		if (SSL_CTX_add0_chain_cert(ctx, cert) == 1)
 			continue;
 		X509_free(cert);
-		return context_complain(problem, files->cert_key,
-					"%s: OpenSSL refuses a certificate of the chain: %s",
-					files->cert, context_openssl_reason());
+		return lb_tls_context_complain(problem, files->cert_key,
+					       "%s: OpenSSL refuses a certificate of the chain: %s",
+					       files->cert, context_openssl_reason());
 	}
 	if (!context_is_end())
-		return context_complain(problem, files->cert_key,
-					"%s: a certificate of the chain is broken", files->cert);
+		return lb_tls_context_complain(problem, files->cert_key,
+					       "%s: a certificate of the chain is broken",
+					       files->cert);
 	ERR_clear_error();
 	return 0;
 }
@@ -267,12 +305,14 @@ static int context_complain_owner(SSL_CTX *ctx, EVP_PKEY *key, const struct lb_t
 	(void)SSL_CTX_get0_chain_certs(ctx, &chain);
 	for (int i = 0; i < sk_X509_num(chain); i++)
 		if (X509_check_private_key(sk_X509_value(chain, i), key) == 1)
-			return context_complain(problem, files->cert_key,
-						"%s: the certificate of the key is number %d; it "
-						"must be the first one, before its chain",
-						files->cert, i + 2);
-	return context_complain(problem, files->key ? files->key_key : files->cert_key,
-				"%s: does not belong to the certificate in %s", from, files->cert);
+			return lb_tls_context_complain(
+				problem, files->cert_key,
+				"%s: the certificate of the key is number %d; it "
+				"must be the first one, before its chain",
+				files->cert, i + 2);
+	return lb_tls_context_complain(problem, files->key ? files->key_key : files->cert_key,
+				       "%s: does not belong to the certificate in %s", from,
+				       files->cert);
 }
 
 static int context_read_key(EVP_PKEY **ret, const struct lb_tls_identity *files,
@@ -290,15 +330,15 @@ static int context_read_key(EVP_PKEY **ret, const struct lb_tls_identity *files,
 	*ret = PEM_read_bio_PrivateKey(pem.bio, NULL, context_no_passphrase, &encrypted);
 	if (encrypted) {
 		EVP_PKEY_free(*ret);
-		return context_complain(problem, name,
-					"%s: is encrypted; store it without a passphrase "
-					"(openssl pkey -in FILE -out FILE)",
-					path);
+		return lb_tls_context_complain(problem, name,
+					       "%s: is encrypted; store it without a passphrase "
+					       "(openssl pkey -in FILE -out FILE)",
+					       path);
 	}
 	if (!*ret && !files->key)
-		return context_complain(problem, name,
-					"%s: holds no PEM private key, and no `%s` names its file",
-					path, files->key_key);
+		return lb_tls_context_complain(
+			problem, name, "%s: holds no PEM private key, and no `%s` names its file",
+			path, files->key_key);
 	return *ret ? 0 : context_complain_kind(problem, name, path, LB_PEM_KEY, &pem);
 }
 
@@ -313,10 +353,10 @@ static int context_use_key(SSL_CTX *ctx, const struct lb_tls_identity *files,
 	if (X509_check_private_key(SSL_CTX_get0_certificate(ctx), key) != 1)
 		err = context_complain_owner(ctx, key, files, problem);
 	else if (SSL_CTX_use_PrivateKey(ctx, key) != 1)
-		err = context_complain(problem, files->key ? files->key_key : files->cert_key,
-				       "%s: OpenSSL refuses it: %s",
-				       files->key ? files->key : files->cert,
-				       context_openssl_reason());
+		err = lb_tls_context_complain(
+			problem, files->key ? files->key_key : files->cert_key,
+			"%s: OpenSSL refuses it: %s", files->key ? files->key : files->cert,
+			context_openssl_reason());
 	EVP_PKEY_free(key);
 	return err;
 }
@@ -347,15 +387,15 @@ static int context_trust_authorities(X509_STORE *store, const char *key, const c
 
 		X509_free(cert);
 		if (!added)
-			return context_complain(problem, key,
-						"%s: OpenSSL refuses a certificate: %s", path,
-						context_openssl_reason());
+			return lb_tls_context_complain(problem, key,
+						       "%s: OpenSSL refuses a certificate: %s",
+						       path, context_openssl_reason());
 		count++;
 	}
 	if (!count)
 		return context_complain_kind(problem, key, path, LB_PEM_CERTIFICATE, &pem);
 	if (!context_is_end())
-		return context_complain(problem, key, "%s: a certificate is broken", path);
+		return lb_tls_context_complain(problem, key, "%s: a certificate is broken", path);
 	ERR_clear_error();
 	return 0;
 }
@@ -377,14 +417,15 @@ static int context_heed_revocations(X509_STORE *store, const char *key, const ch
 
 		X509_CRL_free(crl);
 		if (!added)
-			return context_complain(problem, key, "%s: OpenSSL refuses a list: %s",
-						path, context_openssl_reason());
+			return lb_tls_context_complain(problem, key,
+						       "%s: OpenSSL refuses a list: %s", path,
+						       context_openssl_reason());
 		count++;
 	}
 	if (!count)
 		return context_complain_kind(problem, key, path, LB_PEM_CRL, &pem);
 	if (!context_is_end())
-		return context_complain(problem, key, "%s: a list is broken", path);
+		return lb_tls_context_complain(problem, key, "%s: a list is broken", path);
 	ERR_clear_error();
 	X509_STORE_set_flags(store, X509_V_FLAG_CRL_CHECK | X509_V_FLAG_CRL_CHECK_ALL);
 	return 0;

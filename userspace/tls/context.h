@@ -29,6 +29,10 @@ struct lb_tls_problem {
 
 #define LB_TLS_PROBLEM_NONE ((struct lb_tls_problem){.item = SIZE_MAX})
 
+/* Fills in *problem, empties OpenSSL's error queue, and returns -EINVAL. */
+int lb_tls_context_complain(struct lb_tls_problem *problem, const char *key, const char *fmt, ...)
+	__attribute__((format(printf, 3, 4)));
+
 /*
  * The files of a certificate and its private key, and their keys in the configuration, for
  * messages.
@@ -39,8 +43,8 @@ struct lb_tls_identity {
 };
 
 /*
- * Creates a context of <method> with the common options: at least TLS 1.2, no renegotiation, no
- * compression, and buffers that are freed while idle. Returns NULL if there is no memory.
+ * Creates a context of <method> with the common options: no renegotiation, no compression, and
+ * buffers that are freed while idle. policy.h sets the versions. NULL: there is no memory.
  */
 SSL_CTX *lb_tls_context_new(const SSL_METHOD *method);
 
@@ -71,6 +75,9 @@ STACK_OF(X509_NAME) * lb_tls_context_authorities(SSL_CTX *ctx);
  */
 int lb_tls_context_read(const char *key, const char *path, unsigned char **data, long *size,
 			struct lb_tls_problem *problem);
+/* Reads parameters for DHE from the PEM file <path> into *ret. Returns the same. */
+int lb_tls_context_read_dh(const char *key, const char *path, EVP_PKEY **ret,
+			   struct lb_tls_problem *problem);
 
 /*
  * Computes a digest of the contents of <paths>, which may include NULLs, and of which files cannot
@@ -78,6 +85,9 @@ int lb_tls_context_read(const char *key, const char *path, unsigned char **data,
  */
 int lb_tls_context_digest(const char *const *paths, size_t count,
 			  uint8_t digest[LB_FILES_DIGEST_BYTES]);
+/* The same, but the new digest also covers what <digest> has covered. */
+int lb_tls_context_digest_more(const char *const *paths, size_t count,
+			       uint8_t digest[LB_FILES_DIGEST_BYTES]);
 
 /*
  * To be called after the handshake. From then on heard->control counts the peer's control messages

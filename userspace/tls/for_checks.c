@@ -27,7 +27,8 @@ struct lb_backend_tls *lb_check_contexts_find(const struct lb_check_contexts *se
 static int contexts_build(struct lb_backend_tls **ret, const struct lb_backend_tls_config *settings,
 			  struct lb_tls_problem *problem)
 {
-	static const struct lb_backend_tls_config any;
+	static const struct lb_backend_tls_config any = {
+		.policy = {LB_TLS_VERSION_1_2, LB_TLS_VERSION_1_3}};
 
 	if (!settings->enabled)
 		return lb_backend_tls_new(ret, &any, false, problem);

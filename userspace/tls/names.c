@@ -17,13 +17,13 @@ size_t lb_tls_name_length(const char *name)
 	return len > 1 && name[len - 1] == '.' ? len - 1 : len;
 }
 
-int lb_tls_names_add(struct lb_tls_names *n, const char *name, uint32_t certificate)
+int lb_tls_names_add(struct lb_tls_names *n, const char *name, uint32_t certificate, int key_type)
 {
 	const char *from = name[0] == '*' && name[1] == '.' ? name + 1 : name;
 	char *text;
 
 	/* A name with a star elsewhere matches no server name. */
-	if (!*from || strchr(from, '*'))
+	if (!*from || (strchr(from, '*') && strcmp(name, LB_TLS_NAME_DEFAULT) != 0))
 		return -EINVAL;
 	if (LB_ARRAY_GROW(n->items, n->count))
 		return -ENOMEM;
@@ -32,7 +32,7 @@ int lb_tls_names_add(struct lb_tls_names *n, const char *name, uint32_t certific
 		return -ENOMEM;
 	for (char *c = text; *c; c++)
 		*c = (char)tolower((unsigned char)*c);
-	n->items[n->count++] = (struct lb_tls_name){.text = text, .certificate = certificate};
+	n->items[n->count++] = (struct lb_tls_name){text, certificate, key_type};
 	return 0;
 }
 
@@ -43,6 +43,8 @@ static int names_compare(const void *left, const void *right)
 
 	if (order)
 		return order;
+	if (a->key_type != b->key_type)
+		return a->key_type < b->key_type ? -1 : 1;
 	return a->certificate < b->certificate ? -1 : a->certificate > b->certificate;
 }
 
@@ -53,8 +55,9 @@ void lb_tls_names_sort(struct lb_tls_names *n)
 	if (n->count)
 		qsort(n->items, n->count, sizeof(*n->items), names_compare);
 	for (size_t i = 0; i < n->count; i++) {
-		/* Keep only the first certificate of each name. */
-		if (kept && !strcmp(n->items[kept - 1].text, n->items[i].text))
+		/* Keep only the first certificate of each name and type. */
+		if (kept && n->items[kept - 1].key_type == n->items[i].key_type &&
+		    !strcmp(n->items[kept - 1].text, n->items[i].text))
 			free(n->items[i].text);
 		else
 			n->items[kept++] = n->items[i];
@@ -77,25 +80,43 @@ static int names_compare_name(const void *key, const void *item)
 	return order ? order : -(text[wanted->len] != '\0');
 }
 
-static const struct lb_tls_name *names_look(const struct lb_tls_names *n, const char *text,
-					    size_t len)
+static struct lb_tls_found names_look(const struct lb_tls_names *n, const char *text, size_t len)
 {
 	const struct wanted wanted = {text, len};
+	const struct lb_tls_name *first = NULL, *last;
 
-	return n->count
-		       ? bsearch(&wanted, n->items, n->count, sizeof(*n->items), names_compare_name)
-		       : NULL;
+	if (n->count)
+		first = bsearch(&wanted, n->items, n->count, sizeof(*n->items), names_compare_name);
+	if (!first)
+		return (struct lb_tls_found){0};
+	last = first;
+	while (first > n->items && !names_compare_name(&wanted, first - 1))
+		first--;
+	while (last + 1 < n->items + n->count && !names_compare_name(&wanted, last + 1))
+		last++;
+	return (struct lb_tls_found){first, (size_t)(last - first) + 1};
 }
 
-uint32_t lb_tls_names_find(const struct lb_tls_names *n, const char *name, uint32_t otherwise)
+struct lb_tls_found lb_tls_names_exact(const struct lb_tls_names *n, const char *name)
+{
+	if (*name == '.' || *name == '*')
+		return (struct lb_tls_found){0};
+	return names_look(n, name, lb_tls_name_length(name));
+}
+
+struct lb_tls_found lb_tls_names_wildcard(const struct lb_tls_names *n, const char *name)
 {
 	size_t len = lb_tls_name_length(name);
-	const struct lb_tls_name *found = *name == '.' ? NULL : names_look(n, name, len);
 	const char *parent = memchr(name, '.', len);
 
-	if (!found && parent && parent != name)
-		found = names_look(n, parent, len - (size_t)(parent - name));
-	return found ? found->certificate : otherwise;
+	if (!parent || parent == name)
+		return (struct lb_tls_found){0};
+	return names_look(n, parent, len - (size_t)(parent - name));
+}
+
+struct lb_tls_found lb_tls_names_default(const struct lb_tls_names *n)
+{
+	return names_look(n, LB_TLS_NAME_DEFAULT, strlen(LB_TLS_NAME_DEFAULT));
 }
 
 void lb_tls_names_fini(struct lb_tls_names *n)

@@ -9,7 +9,6 @@
 #include <stdlib.h>
 #include <time.h>
 
-#include <openssl/err.h>
 #include <openssl/ocsp.h>
 
 #include "base/cleanup.h"
@@ -30,20 +29,16 @@ static void staple_free_basic(OCSP_BASICRESP **b)
 
 static int staple_complain(struct lb_tls_problem *problem, const char *path, const char *text)
 {
-	problem->key = "ocsp";
-	snprintf(problem->text, sizeof(problem->text), "%s: %s", path, text);
-	ERR_clear_error();
-	return -EINVAL;
+	return lb_tls_context_complain(problem, "ocsp", "%s: %s", path, text);
 }
 
-/* Called in any worker, during a handshake. OpenSSL frees the copy that it gets. */
-static int staple_on_status(SSL *ssl, void *arg)
+int lb_tls_staple_send(const struct lb_tls_staple *s, SSL *ssl)
 {
-	const struct lb_tls_staple *s = arg;
 	unsigned char *copy;
 
 	if ((int64_t)time(NULL) >= s->expiry)
 		return SSL_TLSEXT_ERR_NOACK;
+	/* OpenSSL frees the copy that it gets. */
 	copy = OPENSSL_memdup(s->data, (size_t)s->size);
 	if (!copy)
 		return SSL_TLSEXT_ERR_NOACK;
@@ -158,8 +153,6 @@ int lb_tls_staple_new(struct lb_tls_staple **ret, SSL_CTX *ctx, const char *path
 	err = staple_take(s, ctx, path, problem);
 	if (err)
 		return err;
-	SSL_CTX_set_tlsext_status_cb(ctx, staple_on_status);
-	SSL_CTX_set_tlsext_status_arg(ctx, s);
 	*ret = LB_TAKE_PTR(s);
 	return 0;
 }

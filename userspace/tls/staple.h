@@ -18,13 +18,14 @@ struct lb_tls_staple {
 };
 
 /*
- * Reads the OCSP response in <path> (DER) for the certificate of <ctx>. <ctx> must not outlive the
- * result. Reads a file, so workers must not call it. Returns 0, -ENOMEM, or -EINVAL with *problem
- * filled in: the response is malformed, is for another certificate, or does not say that the
- * certificate is good.
+ * Reads the OCSP response in <path> (DER) for the certificate of <ctx>. Reads a file, so workers
+ * must not call it. Returns 0, -ENOMEM, or -EINVAL with *problem filled in: the response is
+ * malformed, is for another certificate, or does not say that the certificate is good.
  */
 int lb_tls_staple_new(struct lb_tls_staple **ret, SSL_CTX *ctx, const char *path,
 		      struct lb_tls_problem *problem);
+/* Adds the response to the handshake of <ssl>. Returns the result for a status callback. */
+int lb_tls_staple_send(const struct lb_tls_staple *s, SSL *ssl);
 /* Does nothing if *s is NULL. */
 void lb_tls_staple_free(struct lb_tls_staple **s);
 

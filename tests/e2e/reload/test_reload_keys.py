@@ -156,6 +156,11 @@ class Values:
             "tls.certificates[].cert": str(both), "tls.certificates[].key": str(both),
             "tls.certificates[].ocsp": str(ca.ocsp(own)),
             "tls.ciphers": "ECDHE+AESGCM", "tls.groups": "P-256", "tls.alpn": ["h2", "http/1.1"],
+            "tls.certificates[].names": [OTHER], "tls.dhparam": "auto",
+            **{f"{block}.{end}_version": version for block in ("tls", "backend_tls")
+               for end, version in (("min", "1.3"), ("max", "1.2"))},
+            "backend_tls.ciphers": "ECDHE+AESGCM", "backend_tls.groups": "P-256",
+            "backend_tls.alpn": ["h2"],
             "tls.client_ca": str(ca.cert), "tls.client_crl": crl,
             "backend_tls.ca": str(trusted), "backend_tls.crl": crl, "backend_tls.name": OTHER,
             "backend_tls.client_cert": str(own_client), "backend_tls.client_key": str(client.key),
@@ -227,7 +232,8 @@ class Values:
         self.values[f"{place}.address"] = "127.0.0.1"
         self.values[f"{place}.tls_name"] = OTHER
         for name in ("enabled", "ignore_verify", "ca", "crl", "name", "client_cert", "client_key",
-                     "ktls"):
+                     "ktls", "verify_name", "send_name", "verify_depth", "min_version",
+                     "max_version", "ciphers", "groups", "alpn"):
             own, model = f"{place}.tls_settings", f"backend_tls.{name}"
             if model in self.values:
                 self.values[f"{own}.{name}"] = self.values[model]

@@ -21,10 +21,34 @@ static const struct lb_schema_key backend_tls_keys[] = {
 	{"name", STRING(lb_backend_tls_config, name), RANGE(1, 253),
 	 .otherwise = "each backend's `tls_name`",
 	 .help = "Host name that every backend's certificate must have, also sent as SNI."},
+	{"verify_name", BOOL(lb_backend_tls_config, verify_name), .def = "true", RARE,
+	 .help = "With `false`, a certificate of a trusted authority may have any name. Use it "
+		 "only "
+		 "with a `ca` that signs nothing but these backends."},
+	{"send_name", WORD(lb_backend_tls_config, send_name, send_name_words), .def = "own", RARE,
+	 .help = "Which name is sent as SNI. `own`: the backend's. `client`: the one that the "
+		 "client "
+		 "has asked for, if any, which the certificate must then have."},
+	{"verify_depth", NUMBER(lb_backend_tls_config, policy.verify_depth), RANGE(0, 100),
+	 .def = "100", RARE,
+	 .help = "Largest number of authorities between a backend's certificate and the root."},
 	{"client_cert", STRING(lb_backend_tls_config, client_cert), RANGE(1, PATH_BYTES),
 	 .help = "PEM file with the certificate that the load balancer presents to backends."},
 	{"client_key", STRING(lb_backend_tls_config, client_key), RANGE(1, PATH_BYTES),
 	 .otherwise = "`client_cert`", .help = "PEM file with the private key of `client_cert`."},
+	{"min_version", WORD(lb_backend_tls_config, policy.min_version, tls_version_words),
+	 .def = "1.2", RARE, .help = "Oldest TLS version that backends may use."},
+	{"max_version", WORD(lb_backend_tls_config, policy.max_version, tls_version_words),
+	 .def = "1.3", RARE, .help = "Newest TLS version that backends are offered."},
+	{"ciphers", STRING(lb_backend_tls_config, policy.ciphers), RANGE(1, 4096), RARE,
+	 .otherwise = "system", .help = "Ciphers to offer, written like `tls.ciphers`."},
+	{"groups", STRING(lb_backend_tls_config, policy.groups), RANGE(1, 4096), RARE,
+	 .otherwise = "system", .help = "Groups to offer, written like `tls.groups`."},
+	{"alpn", .type = LB_SCHEMA_STRING, LIST(lb_backend_tls_config, alpn, char *), ITEMS(0, 16),
+	 RANGE(1, 255), OR("none", lb_backend_tls_config, no_alpn), .or_one = true, RARE,
+	 .help = "Application protocols to offer (ALPN), or `none`. By default a backend is "
+		 "offered "
+		 "the protocol that was agreed with the client."},
 	{"ktls", WORD(lb_backend_tls_config, ktls, ktls_words), .def = "auto",
 	 .help = "Let the kernel encrypt outgoing data (kTLS) where it can. `off` encrypts "
 		 "everything in the daemon."},
@@ -230,20 +254,26 @@ static const struct lb_schema_block connection_limits_block = {KEYS(connection_l
 
 static const struct lb_schema_key certificate_keys[] = {
 	{"cert", STRING(lb_certificate_config, cert), RANGE(1, PATH_BYTES), REQUIRED,
-	 .help = "PEM file with the certificate, followed by its chain."},
+	 .help = "PEM file with the certificate, followed by its chain, or a folder of such "
+		 "files."},
 	{"key", STRING(lb_certificate_config, key), RANGE(1, PATH_BYTES), .otherwise = "`cert`",
 	 .help = "PEM file with the private key of this certificate."},
 	{"ocsp", STRING(lb_certificate_config, ocsp), RANGE(1, PATH_BYTES),
 	 .help = "DER file with an OCSP response for this certificate. The response is sent to "
 		 "clients (stapled) while it is valid."},
+	{"names", .type = LB_SCHEMA_STRING, LIST(lb_certificate_config, names, char *),
+	 ITEMS(0, 1024), RANGE(1, 253), RARE,
+	 .help = "Host names that select this certificate, in place of its own names. `*.parent` "
+		 "is a "
+		 "wildcard, and `*` makes it a default certificate."},
 };
 static const struct lb_schema_block certificate_block = {KEYS(certificate_keys)};
 
 static const struct lb_schema_key tls_keys[] = {
 	{SWITCH(lb_tls_config), .help = "Accept TLS from clients and decrypt it."},
 	{"cert", STRING(lb_tls_config, cert), RANGE(1, PATH_BYTES),
-	 .help = "PEM file with the default certificate, followed by its chain. Without `cert`, "
-		 "the first of `certificates` is the default."},
+	 .help = "PEM file with the default certificate, followed by its chain, or a folder of "
+		 "such files. Without `cert`, the first of `certificates` is the default."},
 	{"key", STRING(lb_tls_config, key), RANGE(1, PATH_BYTES), .otherwise = "`cert`",
 	 .help = "PEM file with the private key of `cert`. By default the key is in the "
 		 "certificate's file."},
@@ -252,21 +282,36 @@ static const struct lb_schema_key tls_keys[] = {
 		 "(stapled) while it is valid."},
 	{"certificates", .type = LB_SCHEMA_BLOCK, .block = &certificate_block,
 	 LIST(lb_tls_config, certificates, struct lb_certificate_config), ITEMS(0, 4096),
-	 .help = "Further certificates. Each client gets the one for the host name that it asks "
-		 "for (SNI), or the default certificate."},
-	{"min_version", WORD(lb_tls_config, min_version, tls_version_words), .def = "1.2",
-	 .help = "Oldest TLS version that clients may use."},
-	{"ciphers", STRING(lb_tls_config, ciphers), RANGE(1, 4096),
+	 .help = "Further certificates. Each client gets one for the host name that it asks for "
+		 "(SNI), or the default certificate. A name may have one for each type of key, "
+		 "such as ECDSA and RSA."},
+	{"strict_sni", BOOL(lb_tls_config, strict_sni), .def = "false", RARE,
+	 .help = "Refuse clients that ask for no name, or for one that no certificate has."},
+	{"min_version", WORD(lb_tls_config, policy.min_version, tls_version_words), .def = "1.2",
+	 .help = "Oldest TLS version that clients may use. Versions before 1.2 also need "
+		 "`@SECLEVEL=0` in `ciphers`."},
+	{"max_version", WORD(lb_tls_config, policy.max_version, tls_version_words), .def = "1.3",
+	 RARE, .help = "Newest TLS version that clients may use."},
+	{"ciphers", STRING(lb_tls_config, policy.ciphers), RANGE(1, 4096),
 	 .otherwise = "Mozilla's intermediate list without DHE",
 	 .help = "Allowed ciphers as an OpenSSL cipher list. Names that begin with `TLS_` select "
-		 "ciphers of TLS 1.3."},
-	{"groups", STRING(lb_tls_config, groups), RANGE(1, 4096), .otherwise = "X25519:P-256:P-384",
+		 "ciphers of TLS 1.3. `system` means those of OpenSSL and its `openssl.cnf`."},
+	{"prefer_client_ciphers", BOOL(lb_tls_config, prefer_client_ciphers), .def = "false", RARE,
+	 .help = "Select the cipher by the client's order, not by that of `ciphers`."},
+	{"groups", STRING(lb_tls_config, policy.groups), RANGE(1, 4096),
+	 .otherwise = "X25519MLKEM768 where OpenSSL has it, then X25519:P-256:P-384",
 	 .help = "Allowed groups for the key exchange, in order of preference and separated by "
-		 "colons."},
+		 "colons. `system` means those of OpenSSL and its `openssl.cnf`."},
+	{"dhparam", STRING(lb_tls_config, dhparam), RANGE(1, PATH_BYTES), RARE,
+	 .help = "Parameters that the DHE ciphers in `ciphers` need: a PEM file, `ffdhe2048`, "
+		 "`ffdhe3072`, `ffdhe4096`, or `auto` for the strength of the certificate's key."},
 	{"alpn", .type = LB_SCHEMA_STRING, LIST(lb_tls_config, alpn, char *), ITEMS(0, 16),
 	 RANGE(1, 255),
 	 .help = "Application protocols to negotiate (ALPN), in order of preference: `[h2, "
-		 "http/1.1]` for example. A client that offers only other protocols is refused."},
+		 "http/1.1]` for example."},
+	{"other_alpn", WORD(lb_tls_config, other_alpn, other_alpn_words), .def = "refuse", RARE,
+	 .help = "What happens to a client that offers only protocols that are not in `alpn`. With "
+		 "`ignore`, it is served like one that offers none."},
 	{"client_ca", STRING(lb_tls_config, client_ca), RANGE(1, PATH_BYTES),
 	 .help = "PEM file with certificate authorities. Clients must present a certificate signed "
 		 "by one of them. Without `client_ca`, clients are not asked for a certificate."},
@@ -276,9 +321,15 @@ static const struct lb_schema_key tls_keys[] = {
 	{"client_auth", WORD(lb_tls_config, client_auth, client_auth_words), .def = "required",
 	 .help = "With `optional`, clients without a certificate are served as well. Applies when "
 		 "`client_ca` is set."},
+	{"verify_depth", NUMBER(lb_tls_config, policy.verify_depth), RANGE(0, 100), .def = "100",
+	 RARE,
+	 .help = "Largest number of authorities between a client's certificate and the root."},
 	{"session_tickets", BOOL(lb_tls_config, session_tickets), .def = "true",
 	 .help = "Let returning clients resume their TLS session, which saves most of the "
 		 "handshake."},
+	{"session_cache", NUMBER(lb_tls_config, session_cache), RANGE(0, 1000000), .def = "0", RARE,
+	 .help = "Number of sessions to keep in memory, so that clients can resume them without a "
+		 "session ticket."},
 	{"share_tickets", BOOL(lb_tls_config, share_tickets), .def = "false",
 	 .help = "Let clients resume their TLS session at every node of the cluster. Needs "
 		 "`cluster.key_file`. See docs/tls.md."},

@@ -82,10 +82,27 @@ static const struct lb_schema_word proxy_protocol_words[] = {
 };
 
 static const struct lb_schema_word tls_version_words[] = {
+	{"1.0", LB_TLS_VERSION_1_0},
+	{"1.1", LB_TLS_VERSION_1_1},
 	{"1.2", LB_TLS_VERSION_1_2},
 	{"1.3", LB_TLS_VERSION_1_3},
+	{"TLSv1.0", LB_TLS_VERSION_1_0},
+	{"TLSv1.1", LB_TLS_VERSION_1_1},
 	{"TLSv1.2", LB_TLS_VERSION_1_2},
 	{"TLSv1.3", LB_TLS_VERSION_1_3},
+	{0},
+};
+
+static const struct lb_schema_word other_alpn_words[] = {
+	{"refuse", LB_OTHER_ALPN_REFUSE},
+	{"ignore", LB_OTHER_ALPN_IGNORE},
+	{0},
+};
+
+static const struct lb_schema_word send_name_words[] = {
+	{"own", LB_SEND_NAME_OWN},
+	{"client", LB_SEND_NAME_CLIENT},
+	{"none", LB_SEND_NAME_NONE},
 	{0},
 };
 

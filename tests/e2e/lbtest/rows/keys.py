@@ -394,11 +394,17 @@ def tls_backends(s):
         server.tls.load_cert_chain(FILES["cert"], FILES["key"])
 
 
+BACKEND_POLICY = {"verify_name": True, "send_name": "own", "verify_depth": 1, "min_version": "1.2",
+                  "max_version": "1.2", "ciphers": "ECDHE+AES128+AESGCM", "groups": "P-256",
+                  "alpn": ["h2"]}
 PAIR = {"cert": "@cert", "key": "@key", "ocsp": "@ocsp"}
 
 
 @row("tls", "tls", CLUSTER, missing_close_notify="fin", tls={
-    "enabled": True, **PAIR, "certificates": [PAIR], "min_version": "1.3", "groups": "P-256",
+    "enabled": True, **PAIR, "certificates": [{**PAIR, "names": ["other.example"]}],
+    "strict_sni": True, "min_version": "1.3", "max_version": "1.3", "groups": "P-256",
+    "prefer_client_ciphers": True, "dhparam": "auto", "other_alpn": "ignore", "verify_depth": 1,
+    "session_cache": 10,
     "ciphers": "TLS_AES_128_GCM_SHA256", "alpn": ["h2"], "client_ca": "@ca", "client_crl": "@crl",
     "client_auth": "required", "session_tickets": True, "share_tickets": True, "ktls": "off"})
 def tls_with_clients(s):
@@ -410,9 +416,10 @@ def tls_with_clients(s):
 
 @row("tls", "tls", first=tls_backends, backends=[{"addr": A, "tls_name": NAME}], backend_tls={
     "enabled": True, "ignore_verify": False, "ca": "@ca", "crl": "@crl", "name": NAME,
-    "client_cert": "@client_cert", "client_key": "@client_key", "ktls": "off"})
+    "client_cert": "@client_cert", "client_key": "@client_key", "ktls": "off", **BACKEND_POLICY})
 def tls_with_backends(s):
-    assert isinstance(s.visits[s.hold().token].conn, ssl.SSLSocket)
+    backend = s.visits[s.hold().token].conn
+    assert backend.cipher() == ("ECDHE-ECDSA-AES128-GCM-SHA256", "TLSv1.2", 128)
 
 
 @row("sni", first=lambda s: (tls_backends(s), zone(s)), resolve=RESOLVE, sni=[
@@ -483,7 +490,8 @@ row(backends=[A, B], first=answers(A=b"+OK\r\n+PONG\r\n$12\r\nrole:slave\r\n\r\n
                   "password_file": str(ROOT / "tests/config/password.txt")})(only_b, "redis_check")
 
 SETTINGS = {"enabled": True, "ignore_verify": False, "ca": "@ca", "crl": "@crl", "name": NAME,
-            "client_cert": "@client_cert", "client_key": "@client_key", "ktls": "auto"}
+            "client_cert": "@client_cert", "client_key": "@client_key", "ktls": "auto",
+            **BACKEND_POLICY}
 OWN_CHECK = {"enabled": True, "address": BACK, "port": PORTS["C"], "send_proxy": False, "tls": True,
              "tls_name": NAME, "tls_settings": SETTINGS}
 

@@ -1,0 +1,196 @@
+# SPDX-License-Identifier: MIT
+"""What handshakes agree on, with clients and with backends: versions, ciphers, groups and names."""
+import json
+import socket
+import ssl
+import struct
+
+import pytest
+
+from lbtest import tls
+from lbtest.certs import Authority
+from lbtest.daemon import rule
+from lbtest.handshake import has_post_quantum, shake
+from lbtest.net import BACKEND_ADDR, LB, LB_ADDR
+from lbtest.process import run, wait_until
+from lbtest.reloading import reload
+from lbtest.tls_rule import (  # fixtures, too
+    AT, BACK, ca, echo, pair, ping, refused, serve, start)
+
+X25519MLKEM768 = 0x11ec
+
+
+@pytest.fixture(scope="module")
+def rsa(ca):
+    return ca.issue("app.example", kind="rsa")
+
+
+def fact(net, key, options):
+    got = shake(net, AT, options)
+    return got and got[key]
+
+
+# --- with clients ---------------------------------------------------------------------------------
+
+
+def test_the_default_is_strict_and_post_quantum_where_openssl_can(net, start, echo, rsa):
+    d = start(rsa.config())
+    if has_post_quantum():
+        # The second client sends a key share only for X25519, so it has to be asked again.
+        for groups in ("X25519MLKEM768:X25519", "X25519:X25519MLKEM768"):
+            assert fact(net, "group", f"-groups {groups}") == "X25519MLKEM768"
+    assert fact(net, "group", "-tls1_2 -groups P-384:P-256:X25519").startswith("X25519,")
+    assert fact(net, "group", "-groups X25519").startswith("X25519,")
+    assert "prime256v1" in fact(net, "group", "-groups P-256")
+    for options in ("-groups P-521", "-tls1_2 -cipher ECDHE-RSA-AES128-SHA256",
+                    "-tls1_2 -cipher kRSA", "-tls1_1 -cipher ALL:@SECLEVEL=0"):
+        assert not shake(net, AT, options), options
+    d.stop()
+
+
+@pytest.fixture
+def dh_file(rsa, folder):
+    """Parameters of 3072 bits behind a certificate and its key, as HAProxy's users have them."""
+    file = folder / "dh.pem"
+    group = run("openssl", "genpkey", "-genparam", "-algorithm", "DH", "-pkeyopt",
+                "group:modp_3072")
+    file.write_text(rsa.cert.read_text() + rsa.key.read_text() + group.stdout)
+    return file
+
+
+def test_dhe_uses_the_parameters_of_dhparam(net, start, echo, rsa, dh_file):
+    if run("openssl", "ciphers", "DHE+AESGCM", check=False).returncode:
+        pytest.skip("this OpenSSL has no DHE")
+    for dhparam, bits in ((str(dh_file), 3072), ("ffdhe4096", 4096), ("auto", 2048)):
+        d = start({**rsa.config(), "ciphers": "DHE+AESGCM", "dhparam": dhparam})
+        assert fact(net, "group", "-tls1_2") == f"DH, {bits} bits"
+        d.stop()
+
+
+def test_a_reload_takes_good_values_and_names_the_key_of_a_bad_one(start, rsa, dh_file):
+    d = start()
+    config = json.loads(d.config.read_text())
+    block = config["rules"][0]["tls"]
+    for keys, words in (
+            ({"dhparam": str(dh_file)}, None), ({"dhparam": "ffdhe3072"}, None),
+            ({"dhparam": str(rsa.cert)}, f"tls.dhparam: {rsa.cert}: holds no PEM DH parameters"),
+            ({"min_version": "1.3", "max_version": "1.2"}, "tls.max_version: is older than"),
+            ({"certificates": [{**rsa.config(), "names": ["a*.test"]}]},
+             "tls.certificates[0].names: a*.test: expected a host name")):
+        config["rules"][0]["tls"] = {**block, **keys}
+        reload(d, config, good=not words)
+        assert not words or words in d.log
+    d.stop()
+
+
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+def test_the_cache_resumes_sessions_without_tickets(net, start, echo, ca, version):
+    d = start({"session_tickets": False, "session_cache": 3})
+    context = tls.client_context(ca.cert, version=version)
+
+    def visit(session=None):
+        with tls.connect(net, AT, context, session=session) as c:
+            ping(c)
+            return c.session, c.session_reused
+
+    first, _ = visit()
+    assert visit(first)[1]
+    for _ in range(4):
+        visit()
+    assert not visit(first)[1]
+    d.stop()
+
+
+def test_verify_depth_limits_the_chain_of_a_client(net, start, echo, ca, folder):
+    middle = Authority(folder, "middle", ca)
+    far, near = (of.issue("client", usage="clientAuth") for of in (middle, ca))
+    far.cert.write_text(far.cert.read_text() + middle.cert.read_text())
+    d = start({"client_ca": str(ca.cert), "verify_depth": 0})
+    refused(net, tls.client_context(ca.cert, far))
+    with tls.connect(net, AT, tls.client_context(ca.cert, near)) as c:
+        ping(c)
+    d.stop()
+
+
+# --- with backends --------------------------------------------------------------------------------
+
+
+def first_key_share(hello):
+    """The group of the first key share in the record of a ClientHello (RFC 8446, 4.1.2)."""
+    at = 5 + 4 + 2 + 32
+    for size in (1, 2, 1):  # of the lengths of session id, ciphers and compression
+        at += size + int.from_bytes(hello[at:at + size], "big")
+    at += 2
+    while True:
+        kind, size = struct.unpack_from("!HH", hello, at)
+        if kind == 51:
+            return struct.unpack_from("!H", hello, at + 6)[0]
+        at += 4 + size
+
+
+def test_backends_are_offered_the_key_exchange_that_openssl_prefers(net, daemon, serve):
+    shares = []
+
+    def look(conn, _):
+        head = conn.recv(5, socket.MSG_WAITALL)
+        rest = conn.recv(int.from_bytes(head[3:], "big"), socket.MSG_WAITALL)
+        shares.append(first_key_share(head + rest))
+
+    serve(look)
+    with daemon({"acceleration": "relay", "rules": [rule(
+            "r", f"{LB_ADDR[4]}:{AT[1]}", [f"{BACKEND_ADDR[4]}:{BACK}"],
+            retries=0, backend_tls={"ignore_verify": True})]}), net.connect(*AT):
+        wait_until(lambda: shares, 10, "a ClientHello")
+    run(*net.inside(LB), "openssl", "s_client", "-connect", f"{BACKEND_ADDR[4]}:{BACK}", stdin="",
+        check=False)
+    assert shares[0] == shares[-1] and len(shares) > 1
+    assert (shares[0] == X25519MLKEM768) == has_post_quantum()
+
+
+def telling(own):
+    """A kind of backend that tells the name and the protocol of its handshake."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(own.cert, own.key)
+    context.set_alpn_protocols(["h2", "mqtt"])
+    context.sni_callback = lambda conn, name, _: setattr(conn, "asked", name)
+
+    def one(conn, _):
+        with context.wrap_socket(conn, server_side=True) as c:
+            c.sendall(f"{c.asked} {c.selected_alpn_protocol()}".encode())
+            c.recv(1)
+    return one
+
+
+@pytest.mark.whole
+@pytest.mark.parametrize("keys,told", [
+    ({"name": "app.example"}, ["app.example h2"] * 4),
+    ({"name": "app.example", "send_name": "none", "alpn": "none"}, ["None None"] * 4),
+    ({"name": "wrong.example", "send_name": "none"}, [None] * 4),
+    ({"name": "wrong.example", "verify_name": False, "alpn": ["mqtt"]}, ["wrong.example mqtt"] * 4),
+    ({"verify_name": False, "send_name": "client"}, ["x.app.example h2", None] + ["None h2"] * 2),
+    ({"send_name": "client"}, ["x.app.example h2", None, None, None]),
+], ids=["own", "none", "wrong", "any", "client", "client or address"])
+def test_a_backend_is_sent_the_name_and_protocols_that_the_keys_say(net, start, serve, ca, pair,
+                                                                    keys, told):
+    serve(telling(pair))
+    d = start({"alpn": ["h2"]}, backend_tls={"ca": str(ca.cert), **keys}, retries=0,
+              passive_health={"enabled": False})
+
+    def ask(name):
+        try:
+            with tls.connect(net, AT, tls.client_context(verify=False, alpn=["h2"]), name) as c:
+                return c.recv(99).decode() or None
+        except OSError:
+            return None
+
+    # The last one shows that a session without a name is resumed with the same result.
+    assert [ask(name) for name in ("x.app.example", "wrong.example", None, None)] == told
+    d.stop()
+
+
+def test_a_certificate_with_any_name_still_needs_a_trusted_authority(net, start, serve, ca, folder):
+    serve(telling(Authority(folder).issue("app.example")))
+    d = start(backend_tls={"ca": str(ca.cert), "verify_name": False})
+    refused(net, tls.client_context(ca.cert))
+    assert d.metric("l4lb_tls_handshakes_total", side="backend", result="failed")
+    d.stop()

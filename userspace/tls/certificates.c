@@ -1,0 +1,375 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See certificates.h. A connection can hold one certificate for each type of key. This file gives
+ * it those of the requested name, and OpenSSL takes the one that suits the client's ciphers and
+ * signature algorithms.
+ */
+#include "tls/certificates.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <openssl/x509v3.h>
+
+#include "base/array.h"
+#include "base/cleanup.h"
+#include "base/file_problem.h"
+#include "config/tls_files.h"
+#include "tls/expiry.h"
+#include "tls/staple.h"
+
+struct lb_tls_certificate {
+	SSL_CTX *holder; /* of the certificate, its chain and its key; it makes no connection */
+	int key_type;    /* such as EVP_PKEY_RSA */
+	struct lb_tls_staple *staple; /* NULL: there is no OCSP response */
+};
+
+static X509 *certificates_x509(const struct lb_tls_certificate *one)
+{
+	return SSL_CTX_get0_certificate(one->holder);
+}
+
+/* --- in a handshake: any worker --------------------------------------------------------------- */
+
+static bool certificates_has_signature_for(SSL *ssl, int key_type)
+{
+	int type = NID_undef, i;
+
+	for (i = 0; SSL_get_shared_sigalgs(ssl, i, &type, NULL, NULL, NULL, NULL); i++)
+		if (type == key_type || (type == EVP_PKEY_RSA_PSS && key_type == EVP_PKEY_RSA))
+			return true;
+	return !i; /* before TLS 1.2, a client names no algorithms */
+}
+
+/* Before TLS 1.3, each cipher needs a certain type of key. EdDSA uses those of ECDSA. */
+static bool certificates_has_cipher_for(SSL *ssl, int key_type)
+{
+	STACK_OF(SSL_CIPHER) *offered = SSL_get_client_ciphers(ssl), *own = SSL_get_ciphers(ssl);
+	bool is_rsa = key_type == EVP_PKEY_RSA || key_type == EVP_PKEY_RSA_PSS;
+
+	if (SSL_version(ssl) >= TLS1_3_VERSION)
+		return true;
+	for (int i = 0; i < sk_SSL_CIPHER_num(own); i++) {
+		const SSL_CIPHER *cipher = sk_SSL_CIPHER_value(own, i);
+
+		if (SSL_CIPHER_get_auth_nid(cipher) != (is_rsa ? NID_auth_rsa : NID_auth_ecdsa))
+			continue;
+		for (int k = 0; k < sk_SSL_CIPHER_num(offered); k++)
+			if (sk_SSL_CIPHER_value(offered, k) == cipher)
+				return true;
+	}
+	return false;
+}
+
+static bool certificates_suit(struct lb_tls_found found, SSL *ssl)
+{
+	for (size_t i = 0; i < found.count; i++)
+		if (certificates_has_signature_for(ssl, found.first[i].key_type) &&
+		    certificates_has_cipher_for(ssl, found.first[i].key_type))
+			return true;
+	return false;
+}
+
+/* <ssl> may be NULL if it only matters whether there are any. */
+static struct lb_tls_found certificates_for_name(const struct lb_tls_certificates *c,
+						 const char *name, SSL *ssl)
+{
+	struct lb_tls_found exact = lb_tls_names_exact(&c->names, name ?: "");
+	struct lb_tls_found wildcard = lb_tls_names_wildcard(&c->names, name ?: "");
+
+	if (exact.count && (!wildcard.count || !ssl || certificates_suit(exact, ssl)))
+		return exact;
+	return wildcard.count || c->is_strict ? wildcard : lb_tls_names_default(&c->names);
+}
+
+bool lb_tls_certificates_serve(const struct lb_tls_certificates *c, const char *name)
+{
+	return !c->is_strict || certificates_for_name(c, name, NULL).count;
+}
+
+static struct lb_tls_found certificates_of(const struct lb_tls_certificates *c, SSL *ssl)
+{
+	return certificates_for_name(c, SSL_get_servername(ssl, TLSEXT_NAMETYPE_host_name), ssl);
+}
+
+/* OpenSSL calls this after it has read the ClientHello, unless it resumes a session. */
+static int certificates_on_hello(SSL *ssl, void *arg)
+{
+	const struct lb_tls_certificates *c = arg;
+	struct lb_tls_found found = certificates_of(c, ssl);
+
+	/* After a HelloRetryRequest it is called again, perhaps with another name. */
+	SSL_certs_clear(ssl);
+	for (size_t i = 0; i < found.count; i++) {
+		const struct lb_tls_certificate *one = &c->all[found.first[i].certificate];
+		STACK_OF(X509) *chain = NULL;
+
+		(void)SSL_CTX_get0_chain_certs(one->holder, &chain);
+		if (SSL_use_cert_and_key(ssl, certificates_x509(one),
+					 SSL_CTX_get0_privatekey(one->holder), chain, 1) != 1)
+			return 0;
+	}
+	return 1;
+}
+
+/* OpenSSL calls this when it has chosen a certificate, if the client asks for its status. */
+static int certificates_on_status(SSL *ssl, void *arg)
+{
+	const struct lb_tls_certificates *c = arg;
+	struct lb_tls_found found = certificates_of(c, ssl);
+
+	for (size_t i = 0; i < found.count; i++) {
+		const struct lb_tls_certificate *one = &c->all[found.first[i].certificate];
+
+		if (one->staple && certificates_x509(one) == SSL_get_certificate(ssl))
+			return lb_tls_staple_send(one->staple, ssl);
+	}
+	return SSL_TLSEXT_ERR_NOACK;
+}
+
+/* --- names ------------------------------------------------------------------------------------ */
+
+static int certificates_index_name(struct lb_tls_certificates *c, uint32_t i,
+				   const ASN1_STRING *name)
+{
+	const char *text = (const char *)ASN1_STRING_get0_data(name);
+	int err;
+
+	/* Skip a name with a NUL inside: the part before it would be taken for the whole name. */
+	if (strlen(text) != (size_t)ASN1_STRING_length(name) || !strcmp(text, LB_TLS_NAME_DEFAULT))
+		return 0;
+	err = lb_tls_names_add(&c->names, text, i, c->all[i].key_type);
+	return err == -EINVAL ? 0 : err;
+}
+
+static void certificates_free_names(GENERAL_NAMES **names)
+{
+	GENERAL_NAMES_free(*names);
+}
+
+#define AUTO_NAMES LB_AUTO(certificates_free_names) GENERAL_NAMES
+
+static GENERAL_NAMES *certificates_alternative_names(const X509 *cert)
+{
+	return X509_get_ext_d2i(cert, NID_subject_alt_name, NULL, NULL);
+}
+
+/* The common name counts only if there are no alternative names (RFC 6125, 6.4.4). */
+static int certificates_add_own_names(struct lb_tls_certificates *c, uint32_t i)
+{
+	const X509 *cert = certificates_x509(&c->all[i]);
+	const X509_NAME *subject = X509_get_subject_name(cert);
+	int common = X509_NAME_get_index_by_NID(subject, NID_commonName, -1), err = 0;
+	AUTO_NAMES *names = certificates_alternative_names(cert);
+
+	if (!names && common >= 0)
+		return certificates_index_name(
+			c, i, X509_NAME_ENTRY_get_data(X509_NAME_get_entry(subject, common)));
+	for (int k = 0; k < sk_GENERAL_NAME_num(names) && !err; k++) {
+		const GENERAL_NAME *name = sk_GENERAL_NAME_value(names, k);
+
+		if (name->type == GEN_DNS)
+			err = certificates_index_name(c, i, name->d.dNSName);
+	}
+	return err;
+}
+
+static int certificates_add_names(struct lb_tls_certificates *c, uint32_t i,
+				  const struct lb_certificate_config *of,
+				  struct lb_tls_problem *problem)
+{
+	int err = of->names_count ? 0 : certificates_add_own_names(c, i);
+
+	for (size_t k = 0; k < of->names_count && !err; k++) {
+		err = lb_tls_names_add(&c->names, of->names[k], i, c->all[i].key_type);
+		if (err == -EINVAL)
+			return lb_tls_context_complain(problem, "names",
+						       "%s: expected a host name, *.parent or *",
+						       of->names[k]);
+	}
+	return err;
+}
+
+static bool certificates_has_name(const GENERAL_NAMES *names, GENERAL_NAME *name)
+{
+	for (int i = 0; i < sk_GENERAL_NAME_num(names); i++)
+		if (!GENERAL_NAME_cmp(sk_GENERAL_NAME_value(names, i), name))
+			return true;
+	return false;
+}
+
+/* Whether <other> is valid for every name and address that <cert> is valid for. */
+static bool certificates_can_replace(const X509 *other, const X509 *cert)
+{
+	AUTO_NAMES *wanted = certificates_alternative_names(cert);
+	AUTO_NAMES *names = certificates_alternative_names(other);
+
+	if (!wanted)
+		return !names &&
+		       !X509_NAME_cmp(X509_get_subject_name(cert), X509_get_subject_name(other));
+	for (int i = 0; i < sk_GENERAL_NAME_num(wanted); i++)
+		if (!certificates_has_name(names, sk_GENERAL_NAME_value(wanted, i)))
+			return false;
+	return true;
+}
+
+/* Makes the first certificate a default one, and those with other keys that can replace it. */
+static int certificates_add_defaults(struct lb_tls_certificates *c)
+{
+	int err = 0;
+
+	for (uint32_t i = 0; i < c->count && !err; i++)
+		if (!i || (c->all[i].key_type != c->all[0].key_type &&
+			   certificates_can_replace(certificates_x509(&c->all[i]),
+						    certificates_x509(&c->all[0]))))
+			err = lb_tls_names_add(&c->names, LB_TLS_NAME_DEFAULT, i,
+					       c->all[i].key_type);
+	return err;
+}
+
+/* --- files ------------------------------------------------------------------------------------ */
+
+struct loading {
+	struct lb_tls_certificates *c;
+	int security_level;
+	struct lb_expiries *expiries;
+	struct lb_tls_problem *problem;
+};
+
+/* 0 stands for no time, in both arguments. */
+static void certificates_keep_earlier(int64_t *earliest, int64_t end)
+{
+	if (end && (!*earliest || end < *earliest))
+		*earliest = end;
+}
+
+static int certificates_add_staple(const struct loading *l, struct lb_tls_certificate *one,
+				   const char *path)
+{
+	int err = lb_tls_staple_new(&one->staple, one->holder, path, l->problem);
+
+	if (err)
+		return err;
+	certificates_keep_earlier(&l->c->staple_expiry, one->staple->expiry);
+	return lb_expiry_add_staple(l->expiries, one->staple->begin, one->staple->expiry,
+				    l->problem->item, path);
+}
+
+static int certificates_load_one(void *arg, const struct lb_certificate_config *of)
+{
+	const struct lb_tls_identity files = {"cert", of->cert, "key", of->key};
+	const struct loading *l = arg;
+	struct lb_tls_certificates *c = l->c;
+	struct lb_tls_certificate *one;
+	int err;
+
+	if (LB_ARRAY_GROW(c->all, c->count))
+		return -ENOMEM;
+	one = &c->all[c->count++];
+	*one = (struct lb_tls_certificate){.holder = lb_tls_context_new(TLS_server_method())};
+	if (!one->holder)
+		return -ENOMEM;
+	SSL_CTX_set_security_level(one->holder, l->security_level);
+	err = lb_tls_context_identify(one->holder, &files, l->problem);
+	if (!err)
+		err = lb_expiry_add_identity(l->expiries, one->holder, LB_EXPIRY_CLIENTS, "cert",
+					     l->problem->item, of->cert);
+	if (!err && of->ocsp)
+		err = certificates_add_staple(l, one, of->ocsp);
+	if (err)
+		return err;
+	one->key_type = EVP_PKEY_get_base_id(SSL_CTX_get0_privatekey(one->holder));
+	certificates_keep_earlier(&c->expiry,
+				  lb_expiry_seconds(X509_get0_notAfter(certificates_x509(one))));
+	return certificates_add_names(c, c->count - 1, of, l->problem);
+}
+
+static int certificates_add_entry(struct loading *l, const struct lb_certificate_config *of)
+{
+	int err = lb_config_each_in_folder(of, certificates_load_one, l);
+
+	if (err == -ENOTDIR)
+		return certificates_load_one(l, of);
+	if (!err && (of->key || of->ocsp))
+		return lb_tls_context_complain(l->problem, of->key ? "key" : "ocsp",
+					       "%s is a folder, whose certificates have "
+					       "NAME.key and NAME.ocsp beside them",
+					       of->cert);
+	if (err == -ENODATA)
+		return lb_tls_context_complain(l->problem, "cert",
+					       "%s: the folder has no certificate", of->cert);
+	if (err == -E2BIG)
+		return lb_tls_context_complain(l->problem, "cert",
+					       "%s: the folder has more than %d certificates",
+					       of->cert, LB_TLS_FOLDER_FILES_MAX);
+	if (err && err != -EINVAL && err != -ENOMEM)
+		return lb_tls_context_complain(l->problem, "cert", "%s: cannot be read: %s",
+					       of->cert, lb_file_problem(err));
+	return err;
+}
+
+int lb_tls_certificates_load(struct lb_tls_certificates *c, SSL_CTX *ctx,
+			     const struct lb_tls_config *config, struct lb_expiries *expiries,
+			     struct lb_tls_problem *problem)
+{
+	const struct lb_certificate_config own = lb_config_own_certificate(config);
+	struct loading l = {c, SSL_CTX_get_security_level(ctx), expiries, problem};
+	int err;
+
+	problem->item = SIZE_MAX;
+	err = own.cert ? certificates_add_entry(&l, &own) : 0;
+	for (size_t i = 0; i < config->certificates_count && !err; i++) {
+		problem->item = i;
+		err = certificates_add_entry(&l, &config->certificates[i]);
+	}
+	if (err)
+		return err;
+	problem->item = SIZE_MAX;
+	lb_tls_names_sort(&c->names);
+	if (own.cert || !lb_tls_names_default(&c->names).count) {
+		err = certificates_add_defaults(c);
+		lb_tls_names_sort(&c->names);
+	}
+	c->is_strict = config->strict_sni;
+	SSL_CTX_set_cert_cb(ctx, certificates_on_hello, c);
+	SSL_CTX_set_tlsext_status_cb(ctx, certificates_on_status);
+	SSL_CTX_set_tlsext_status_arg(ctx, c);
+	return err;
+}
+
+void lb_tls_certificates_fini(struct lb_tls_certificates *c)
+{
+	for (uint32_t i = 0; i < c->count; i++) {
+		SSL_CTX_free(c->all[i].holder);
+		lb_tls_staple_free(&c->all[i].staple);
+	}
+	free(c->all);
+	lb_tls_names_fini(&c->names);
+	*c = (struct lb_tls_certificates){0};
+}
+
+/* Replaces <digest> by a digest of itself and the files of <of>. */
+static int certificates_digest_one(void *digest, const struct lb_certificate_config *of)
+{
+	const char *const paths[] = {of->cert, of->key, of->ocsp};
+
+	return lb_tls_context_digest_more(paths, LB_ARRAY_SIZE(paths), digest);
+}
+
+int lb_tls_certificates_digest(const struct lb_tls_config *config,
+			       uint8_t digest[LB_FILES_DIGEST_BYTES])
+{
+	const struct lb_certificate_config own = lb_config_own_certificate(config);
+	int err = 0;
+
+	memset(digest, 0, LB_FILES_DIGEST_BYTES);
+	for (size_t i = 0; i <= config->certificates_count && !err; i++) {
+		const struct lb_certificate_config *of = i ? &config->certificates[i - 1] : &own;
+
+		err = lb_config_each_in_folder(of, certificates_digest_one, digest);
+		if (err && err != -ENOMEM)
+			err = certificates_digest_one(digest, of);
+	}
+	return err;
+}
