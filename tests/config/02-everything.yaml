@@ -33,7 +33,9 @@ rules:
          tls_name: app.example.org}
       - {addr: "[2001:db8::1]:80", name: six, weight: 3}
       - addr: "10.0.1.2:80"
-        check: {address: 10.9.0.1, port: 8008, send_proxy: false, tls: true, tls_name: one.example.org,
+        check: {interval_ms: 3s, fast_interval_ms: 2s, down_interval_ms: 9s, timeout_ms: 4s,
+                connect_timeout_ms: 1s, rise: 9999999, fall: 1,
+                address: 10.9.0.1, port: 8008, send_proxy: false, tls: true, tls_name: one.example.org,
                 tls_settings: {ca: one.pem}}
       - {addr: "10.0.1.3:80", check: {enabled: false}}
       - "_web._tcp.service.consul"
@@ -96,6 +98,10 @@ rules:
       fast_interval_ms: 1000
       down_interval_ms: 4000
       timeout_ms: 500
+      connect_timeout_ms: 250
+      http_version: 1.0
+      default_headers: false
+      pause_status: [404]
       address: "2001:db8::9"
       tls_settings: {ca: api.pem, crl: api.crl, name: api.example.org, client_cert: me.pem, client_key: me.key}
       protocol: http

@@ -103,3 +103,11 @@ int lb_pattern_find(const struct lb_pattern *p, const char *bytes, size_t size, 
 	/* \G and verbs like (*COMMIT) depend on where a search begins, so search the whole text. */
 	return r > 0 && from && *from ? pattern_search(p, bytes, size, NULL, work) : r;
 }
+
+bool lb_pattern_is_anchored(const struct lb_pattern *p)
+{
+	uint32_t options = 0;
+
+	(void)pcre2_pattern_info((const pcre2_code *)p, PCRE2_INFO_ALLOPTIONS, &options);
+	return options & PCRE2_ANCHORED;
+}

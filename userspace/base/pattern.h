@@ -6,6 +6,7 @@
 #ifndef LB_BASE_PATTERN_H
 #define LB_BASE_PATTERN_H
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
@@ -29,5 +30,7 @@ void lb_pattern_free(struct lb_pattern **p);
  */
 int lb_pattern_find(const struct lb_pattern *p, const char *bytes, size_t size, uint32_t *from,
 		    uint32_t *work);
+/* Whether a match can begin only at the first byte of a text. */
+bool lb_pattern_is_anchored(const struct lb_pattern *p);
 
 #endif

@@ -132,6 +132,32 @@ struct lb_check_target lb_config_check_target(const struct lb_rule_config *rule,
 	return to;
 }
 
+struct lb_health_check_config lb_config_check_of(const struct lb_rule_config *rule,
+						 const struct lb_backend_config *b)
+{
+	struct lb_health_check_config check = rule->health_check;
+
+	if (!b || !b->has_check)
+		return check;
+	check.interval_ms = b->check.interval_ms ?: check.interval_ms;
+	check.fast_interval_ms = b->check.fast_interval_ms ?: check.fast_interval_ms;
+	check.down_interval_ms = b->check.down_interval_ms ?: check.down_interval_ms;
+	check.timeout_ms = b->check.timeout_ms ?: check.timeout_ms;
+	check.connect_timeout_ms = b->check.connect_timeout_ms ?: check.connect_timeout_ms;
+	check.rise = b->check.rise ?: check.rise;
+	check.fall = b->check.fall ?: check.fall;
+	return check;
+}
+
+bool lb_config_is_same_timing(const struct lb_health_check_config *a,
+			      const struct lb_health_check_config *b)
+{
+	return a->interval_ms == b->interval_ms && a->fast_interval_ms == b->fast_interval_ms &&
+	       a->down_interval_ms == b->down_interval_ms && a->timeout_ms == b->timeout_ms &&
+	       a->connect_timeout_ms == b->connect_timeout_ms && a->rise == b->rise &&
+	       a->fall == b->fall;
+}
+
 bool lb_config_awaits_check(const struct lb_rule_config *rule, const struct lb_backend_config *b)
 {
 	return lb_config_is_checked(rule, b) &&

@@ -26,6 +26,12 @@ void lb_config_probe_fill_in(struct lb_rule_config *rule);
 /* <b> is an entry of <rule>'s backends; NULL: one without `check`. */
 struct lb_check_target lb_config_check_target(const struct lb_rule_config *rule,
 					      const struct lb_backend_config *b);
+/* The rule's `health_check` with the times and counts of <b>. Its pointers are borrowed. */
+struct lb_health_check_config lb_config_check_of(const struct lb_rule_config *rule,
+						 const struct lb_backend_config *b);
+/* Whether two checks agree in the times and counts that a backend may have of its own. */
+bool lb_config_is_same_timing(const struct lb_health_check_config *a,
+			      const struct lb_health_check_config *b);
 /* Whether <b> of <rule> gets clients only after its first check has passed. */
 bool lb_config_awaits_check(const struct lb_rule_config *rule, const struct lb_backend_config *b);
 /* Returns the entry of <rule>'s backends that is written <addr>, if it has `check`; else NULL. */

@@ -233,6 +233,9 @@ struct lb_backend_check_config {
 	bool has_send_proxy; /* lb.yaml has `send_proxy` */
 	char *tls_name;
 	struct lb_backend_tls_config tls_settings;
+	/* Like the members of struct lb_health_check_config; 0: as the rule says. */
+	uint64_t interval_ms, fast_interval_ms, down_interval_ms, timeout_ms, connect_timeout_ms;
+	uint32_t rise, fall;
 };
 
 /* Who has listed a backend: see config/edits.h. */
@@ -368,12 +371,18 @@ struct lb_status_range {
 	uint16_t from, to; /* both included */
 };
 
+enum lb_http_version {
+	LB_HTTP_1_1 = 0,
+	LB_HTTP_1_0,
+};
+
 struct lb_health_check_config {
 	bool enabled;
 	uint64_t interval_ms;
 	uint64_t fast_interval_ms; /* 0: see backend/check/health.h */
 	uint64_t down_interval_ms; /* 0: <interval_ms> */
 	uint64_t timeout_ms;
+	uint64_t connect_timeout_ms;               /* 0: <timeout_ms> covers the connect too */
 	struct lb_addr address;                    /* without a port; no family: the backend's */
 	struct lb_backend_tls_config tls_settings; /* not enabled: those of `backend_tls` */
 	enum lb_health_check_protocol protocol;
@@ -382,6 +391,10 @@ struct lb_health_check_config {
 	uint16_t port;                         /* 0: the backend's port */
 	struct lb_status_range *expect_status; /* none: 200-399 */
 	size_t expect_status_count;
+	struct lb_status_range *pause_status;
+	size_t pause_status_count;
+	enum lb_http_version http_version;
+	bool default_headers;
 	enum lb_health_check_initial initial;
 	uint32_t rise;
 	uint32_t fall;
@@ -414,6 +427,7 @@ struct lb_health_check_config {
 	bool allow_silence;
 	/* lb.yaml has these keys. An SNI route's canonical form keeps them even with defaults. */
 	bool has_tls_settings, has_dns_type, has_expect_rcode, has_allow_silence;
+	bool has_pause_status, has_http_version, has_default_headers;
 	bool by_datagram;       /* checks use UDP: `protocol` is udp, or dns in a rule for UDP */
 	uint64_t slow_start_ms; /* 0: full weight at once */
 	bool share;             /* share results with the other nodes of the cluster */

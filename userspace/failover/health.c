@@ -354,9 +354,9 @@ static void health_mark(struct watched *w, uint8_t bit, bool on)
 }
 
 /* Marks what checks have found. Flows that an upgrade hands over later read it too. */
-static void health_mark_checked(struct watched *w, bool up)
+static void health_mark_checked(struct watched *w, bool up, bool paused)
 {
-	__atomic_store_n(&w->backend->found_down, !up, __ATOMIC_RELAXED);
+	__atomic_store_n(&w->backend->found_down, !up && !paused, __ATOMIC_RELAXED);
 	health_mark(w, LB_BACKEND_DOWN, !up);
 }
 
@@ -440,11 +440,11 @@ static void health_on_change(const struct lb_health_change *c)
 		w->slow_from_ms = health_now_ms(w);
 		health_step(w);
 	}
-	health_mark_checked(w, c->up);
+	health_mark_checked(w, c->up, c->paused);
 	health_log_change(w->rule, c);
 	if (c->up)
 		lb_health_came_up(w->health, w->rule, w->backend);
-	else
+	else if (!c->paused)
 		health_cut_down(&w->health->opts, w->rule, w->backend);
 	lb_select_resume(held);
 	if (!c->up)
@@ -793,7 +793,7 @@ static void health_end_checks(struct watched *w)
 	if (w->backend->weight != w->backend->whole_weight)
 		health_weigh(w, w->backend->whole_weight);
 	if (w->backend->out & LB_BACKEND_DOWN)
-		health_mark_checked(w, true);
+		health_mark_checked(w, true, false);
 }
 
 static int health_renew_checks(struct watched *w, bool changed)
@@ -914,7 +914,7 @@ void lb_health_restore(struct lb_backend *b, const struct lb_health_known *known
 	if (!w || w->away)
 		return;
 	if (known->asked && w->check && lb_health_check_restore(w->check, known->up)) {
-		health_mark_checked(w, known->up);
+		health_mark_checked(w, known->up, false);
 		/* It may have gone down when the other daemon had already lent its flows. */
 		if (!known->up && lb_backend_active(b))
 			health_cut_down(&w->health->opts, w->rule, b);

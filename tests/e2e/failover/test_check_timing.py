@@ -11,9 +11,11 @@ import pytest
 
 from lbtest import backends
 from lbtest.backends import Backend, wait_status
+from lbtest.compared import lives, wait_cut
 from lbtest.daemon import rule
-from lbtest.net import BACKEND_ADDR, LB_ADDR
+from lbtest.net import BACKEND, BACKEND_ADDR, LB_ADDR
 from lbtest.process import wait_until
+from lbtest.reloading import reload
 from lbtest.settling import wait_asleep
 
 LISTEN, BACK, API = 7040, 8040, 8045
@@ -112,3 +114,48 @@ def test_a_client_waits_for_fast_checks_and_gets_the_backup(net, daemon, api):
             assert client.recv(9) == b"backup"
         assert d.count_log(f"backend {MAIN} is down") == 1
     backup.close()
+
+
+def test_a_silent_host_fails_by_the_limit_of_the_connect(net, daemon, api):
+    check = {"interval_ms": 50, "connect_timeout_ms": 100, "timeout_ms": "1h", "rise": 1}
+    with daemon(one(check, acceleration="relay")) as d:
+        with net.nft(BACKEND, "chain c { type filter hook input priority 0; "
+                              f"tcp dport {API} drop; }}"):
+            wait_until(lambda: d.count_log("no connection in 100 ms"), 10, "the check has failed")
+        wait_status(d, 1, 10)
+
+
+def test_a_backend_has_times_of_its_own_and_a_reload_changes_them(daemon, api):
+    def config(**own):
+        return one({"interval_ms": "1h", "fall": 99}, [{"addr": MAIN, "check": own}],
+                   acceleration="relay")
+    api.story = [200, 503]
+    with daemon(config(rise=5)) as d:
+        wait_until(lambda: api.times, 10, "the first check")
+        reload(d, config(fast_interval_ms=10, fall=4))
+        wait_status(d, 0, 10)
+        assert d.count_log("4 in a row") == 1 and len(api.times) == 5
+
+
+def test_a_pause_keeps_connections_until_checks_fail(net, daemon, api):
+    def echoes(conn, stop):
+        while data := conn.recv(1):
+            conn.sendall(data)
+
+    def answer(status, logged):
+        api.story = [status]
+        wait_until(lambda: d.count_log(logged), 10, logged)
+    main = Backend(net, BACK, echoes)
+    check = {"interval_ms": 30, "pause_status": [404], "rise": 1000000}
+    with daemon(one(check, on_down="reset", acceleration="relay")) as d, \
+            net.connect(LB_ADDR[4], LISTEN) as client:
+        assert lives(client)
+        answer(404, "status 404 asks for a pause")
+        wait_status(d, 0, 10)
+        answer(200, "is up again")
+        assert lives(client)
+        api.story = [404]
+        wait_status(d, 0, 10)
+        answer(503, "status 503 .3 in a row")
+        wait_cut(client)
+    main.close()

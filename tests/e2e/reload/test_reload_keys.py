@@ -169,6 +169,7 @@ class Values:
             "health_check.expect_rcode": ["refused"],
             "health_check.path": "/other", "health_check.host": NAME,
             "health_check.port": BACK + 1, "health_check.expect_status": [404],
+            "health_check.pause_status": [404],
             "health_check.send": "PING", "health_check.send_hex": "16 03",
             "health_check.expect": "PONG", "health_check.expect_hex": "15",
             "health_check.user": "watcher", "health_check.database": "watched",

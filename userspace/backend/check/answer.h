@@ -27,6 +27,7 @@ struct lb_answer {
 	bool strange;      /* <cause> does not say what the backend has sent */
 	bool late;         /* <cause> says that the time is over */
 	bool starved;      /* BAD, because this host has no memory: the check does not count */
+	bool pauses;       /* BAD, because the backend asks for a pause: see health.h */
 	bool secure;       /* the connection has TLS; set by the caller */
 	char warning[160]; /* after LB_VERDICT_GOOD: what the operator should know, if anything */
 	/*

@@ -14,7 +14,7 @@ void lb_health_init(struct lb_health *h, const struct lb_health_check_config *co
 static uint32_t health_needed(const struct lb_health *h,
 			      const struct lb_health_check_config *config)
 {
-	return h->up ? config->fall : config->rise;
+	return h->up || h->paused ? config->fall : config->rise;
 }
 
 bool lb_health_note(struct lb_health *h, const struct lb_health_check_config *config, bool good)
@@ -22,15 +22,22 @@ bool lb_health_note(struct lb_health *h, const struct lb_health_check_config *co
 	bool first = !h->asked;
 
 	h->asked = true;
-	if (good == h->up) {
+	if (good == h->up && !h->paused) {
 		h->streak = 0;
 		return false;
 	}
-	if (++h->streak < health_needed(h, config) && !first)
+	if (++h->streak < health_needed(h, config) && !first && !(good && h->paused))
 		return false;
-	h->up = good;
-	h->streak = 0;
+	*h = (struct lb_health){.up = good, .asked = true};
 	return true;
+}
+
+bool lb_health_note_pause(struct lb_health *h)
+{
+	bool begins = h->up || !h->asked;
+
+	*h = (struct lb_health){.paused = begins || h->paused, .asked = true};
+	return begins;
 }
 
 uint64_t lb_health_fast_ms(const struct lb_health *h, const struct lb_health_check_config *config)
@@ -46,5 +53,7 @@ uint64_t lb_health_next_ms(const struct lb_health *h, const struct lb_health_che
 {
 	if (h->streak)
 		return lb_health_fast_ms(h, config);
-	return !h->up && config->down_interval_ms ? config->down_interval_ms : config->interval_ms;
+	if (h->up || h->paused || !config->down_interval_ms)
+		return config->interval_ms;
+	return config->down_interval_ms;
 }

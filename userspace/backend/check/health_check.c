@@ -22,7 +22,7 @@ struct lb_health_check {
 	struct lb_list all_node, wait_node;
 	struct lb_health_checks *all;
 	struct lb_backend *backend;
-	const struct lb_health_check_config *config;
+	struct lb_health_check_config config; /* see lb_config_check_of() */
 	struct lb_health health;
 	struct lb_probe probe;
 	struct lb_timer timer; /* until the next check */
@@ -115,7 +115,7 @@ static const char *check_host(const struct lb_backend *b, const struct lb_rule_c
 /* Builds what a check sends after it has connected. Returns 0 or -ENOMEM. */
 static int check_build_request(struct lb_health_check *c, const char *host)
 {
-	const struct lb_health_check_config *config = c->config;
+	const struct lb_health_check_config *config = &c->config;
 	const struct lb_check_ops *protocol = lb_check_ops_of(config);
 	LB_AUTO_FREE char *text = NULL;
 	size_t size = 0;
@@ -151,8 +151,9 @@ static void check_run(struct lb_health_check *c)
  */
 static bool check_is_vouched(const struct lb_health_check *c, uint64_t *until_ms)
 {
-	return c->config->share && c->all->opts.vouched && c->health.asked && !c->health.streak &&
-	       !c->doubted && c->all->opts.vouched(c->watcher, c->health.up, until_ms);
+	return c->config.share && c->all->opts.vouched && c->health.asked && !c->health.streak &&
+	       !c->health.paused && !c->doubted &&
+	       c->all->opts.vouched(c->watcher, c->health.up, until_ms);
 }
 
 static void check_on_due(struct lb_timer *t)
@@ -201,8 +202,8 @@ void lb_health_checks_release(struct lb_health_checks *h)
 /* Returns the pause before a check that is needed soon. */
 static uint64_t check_soon_ms(const struct lb_health_check *c)
 {
-	uint64_t fast = lb_health_fast_ms(&c->health, c->config);
-	uint64_t usual = lb_health_next_ms(&c->health, c->config);
+	uint64_t fast = lb_health_fast_ms(&c->health, &c->config);
+	uint64_t usual = lb_health_next_ms(&c->health, &c->config);
 
 	return fast < usual ? fast : usual;
 }
@@ -215,10 +216,11 @@ static uint64_t check_soon_ms(const struct lb_health_check *c)
 static uint64_t check_pause_ms(struct lb_health_check *c, bool first)
 {
 	/* The state is still unknown if this host could not make the first check. */
-	uint64_t ms = c->health.asked ? lb_health_next_ms(&c->health, c->config) : check_soon_ms(c);
+	uint64_t ms =
+		c->health.asked ? lb_health_next_ms(&c->health, &c->config) : check_soon_ms(c);
 	uint64_t random = lb_random_next(&c->all->random);
 
-	if (!c->config->fast_interval_ms)
+	if (!c->config.fast_interval_ms)
 		return ms - ms / 10 + random % (ms / 5 + 1);
 	return first && !c->health.streak ? ms - random % (ms / 2) : ms;
 }
@@ -235,9 +237,10 @@ static void check_count(const struct lb_health_check *c, bool good, uint64_t now
 	lb_recent_add(&b->times[LB_TIME_CHECK_US], us, now_ms);
 }
 
-static void check_note(struct lb_health_check *c, bool good, const char *cause)
+static void check_note(struct lb_health_check *c, enum lb_probe_result result, const char *cause)
 {
 	struct lb_health_checks *h = c->all;
+	bool good = result == LB_PROBE_GOOD, changed;
 	uint64_t now = lb_loop_now_ms(h->opts.loop);
 	uint32_t answers = c->health.streak + 1;
 	/* The first failure is news, even if the state was `initial: unknown` until now. */
@@ -246,15 +249,18 @@ static void check_note(struct lb_health_check *c, bool good, const char *cause)
 
 	lb_causes_checked(c->backend, good ? NULL : cause,
 			  lb_addr_equal(&c->probe.addr, &c->backend->addr) &&
-				  c->config->by_datagram == c->of_udp);
+				  c->config.by_datagram == c->of_udp);
 	check_count(c, good, now);
 	c->passed_ns = good ? c->begun_ns : 0;
-	if (!lb_health_note(&c->health, c->config, good) && !first_failure)
+	changed = result == LB_PROBE_PAUSED ? lb_health_note_pause(&c->health)
+					    : lb_health_note(&c->health, &c->config, good);
+	if (!changed && !first_failure)
 		return;
 	change = (struct lb_health_change){
 		.watcher = c->watcher,
 		.backend = c->backend,
 		.up = c->health.up,
+		.paused = c->health.paused,
 		.cause = cause,
 		.answers = answers,
 		.was_ms = c->since_ms ? now - c->since_ms : 0,
@@ -275,7 +281,7 @@ static void check_on_done(struct lb_probe *p, enum lb_probe_result result, const
 	if (result != LB_PROBE_SKIPPED && h->opts.answered)
 		h->opts.answered(c->watcher, result == LB_PROBE_GOOD ? NULL : cause);
 	if (result != LB_PROBE_SKIPPED)
-		check_note(c, result == LB_PROBE_GOOD, cause);
+		check_note(c, result, cause);
 	if (result == LB_PROBE_GOOD && *p->answer.warning && !c->warned && h->opts.warned) {
 		c->warned = true;
 		h->opts.warned(c->watcher, c->backend, p->answer.warning);
@@ -361,8 +367,9 @@ static void check_free(struct lb_health_check **pc)
 	free(c);
 }
 
-/* Where and how the probes of a backend connect. */
+/* When, where and how the probes of a backend connect. */
 struct setup {
+	struct lb_health_check_config config;
 	struct lb_addr addr, source;
 	enum lb_proxy_protocol proxy;
 	struct lb_backend_tls *tls; /* borrowed */
@@ -402,11 +409,12 @@ static struct lb_addr check_other_source(const struct lb_backend *b,
 static void check_find_setup(struct setup *r, const struct lb_backend *b,
 			     const struct lb_rule_config *rule, const struct lb_check_contexts *tls)
 {
-	const struct lb_check_target to =
-		lb_config_check_target(rule, lb_config_find_own_check(rule, b->config->addr));
+	const struct lb_backend_config *own = lb_config_find_own_check(rule, b->config->addr);
+	const struct lb_check_target to = lb_config_check_target(rule, own);
 	char buf[NAME_BYTES];
 
 	*r = (struct setup){.addr = to.address.sa.sa_family != AF_UNSPEC ? to.address : b->addr};
+	r->config = lb_config_check_of(rule, own);
 	lb_addr_set_port(&r->addr, to.port ? to.port : lb_addr_port(&b->addr));
 	r->source = check_other_source(b, rule, &r->addr);
 	if (to.send_proxy)
@@ -429,7 +437,8 @@ static bool check_has_setup(const struct lb_health_check *c, const struct setup 
 {
 	return lb_addr_equal(&c->probe.addr, &r->addr) && c->probe.proxy == r->proxy &&
 	       c->probe.tls == r->tls && c->probe.tls_within == r->tls_within && !c->lacks_tls &&
-	       !strcmp(c->server_name, r->server_name);
+	       !strcmp(c->server_name, r->server_name) &&
+	       lb_config_is_same_timing(&c->config, &r->config);
 }
 
 /* No probe may run. Returns 0 or -ENOMEM. */
@@ -459,19 +468,19 @@ int lb_health_checks_add(struct lb_health_checks *h, const struct lb_rule_config
 	c->all = h;
 	c->watcher = watcher;
 	c->backend = b;
-	c->config = &rule->health_check;
 	c->of_udp = lb_config_is_udp(rule);
-	c->probe = (struct lb_probe){.loop = h->opts.loop, .config = c->config};
+	c->probe = (struct lb_probe){.loop = h->opts.loop, .config = &c->config};
 	c->probe.hang_ups = &h->hang_ups;
 	c->probe.done = check_on_done;
 	c->probe.backend = b;
 	check_find_setup(&setup, b, rule, tls);
+	c->config = setup.config;
 	err = check_set_setup(c, &setup);
 	if (err)
 		return err;
 	lb_probe_init(&c->probe);
 	lb_timer_init(&c->timer, check_on_due);
-	lb_health_init(&c->health, c->config);
+	lb_health_init(&c->health, &c->config);
 	c->health.up = c->health.up && !lb_config_awaits_check(rule, b->config);
 	lb_list_init(&c->wait_node);
 	lb_list_append(&h->checks, &c->all_node);
@@ -518,7 +527,7 @@ int lb_health_checks_renew(struct lb_health_check *c, const struct lb_rule_confi
 	changed = changed || !check_has_setup(c, &setup);
 	if (changed)
 		check_give_up(c);
-	c->config = c->probe.config = c->probe.answer.config = &rule->health_check;
+	c->config = setup.config;
 	c->probe.other_source = setup.source;
 	if (!changed)
 		return 0;
@@ -530,7 +539,7 @@ int lb_health_checks_renew(struct lb_health_check *c, const struct lb_rule_confi
 bool lb_health_check_known(const struct lb_health_check *c, bool *up)
 {
 	*up = c->health.up;
-	return c->health.asked;
+	return c->health.asked && !c->health.paused;
 }
 
 bool lb_health_check_restore(struct lb_health_check *c, bool up)

@@ -27,6 +27,7 @@ struct lb_health_change {
 	void *watcher; /* as given to lb_health_checks_add() */
 	struct lb_backend *backend;
 	bool up;
+	bool paused;       /* it is not <up> at its own request, and keeps its flows */
 	const char *cause; /* why the last check failed; NULL if <up> */
 	uint32_t answers;  /* consecutive checks that led to the change */
 	uint64_t was_ms;   /* time in the previous state; 0: this is the first change */
@@ -69,7 +70,10 @@ int lb_health_checks_add(struct lb_health_checks *h, const struct lb_rule_config
  */
 int lb_health_checks_renew(struct lb_health_check *c, const struct lb_rule_config *rule,
 			   const struct lb_check_contexts *tls, bool changed);
-/* Whether the state of the backend is known, from a check or another daemon. *up is that state. */
+/*
+ * Whether the state of the backend is known, from a check or another daemon. *up is that state. A
+ * pause counts as unknown: another daemon would take it for "down", and might reset the flows.
+ */
 bool lb_health_check_known(const struct lb_health_check *c, bool *up);
 /*
  * Takes over the state <up> from another daemon. Returns false, with nothing changed, if the state

@@ -39,11 +39,16 @@ static void http_request(const struct lb_health_check_config *config, const char
 	char basic[LB_CHECK_BASIC_BYTES];
 	size_t length = 0;
 
-	fprintf(out, "%s %s HTTP/1.1\r\n", method, config->path);
-	http_write_default(config, "Host", "", host, out);
-	http_write_default(config, "User-Agent", "", AGENT, out);
-	http_write_default(config, "Accept", "", "*/*", out);
-	http_write_default(config, "Connection", "", "close", out);
+	fprintf(out, "%s %s HTTP/1.%d\r\n", method, config->path,
+		config->http_version == LB_HTTP_1_1);
+	if (config->default_headers || config->host)
+		http_write_default(config, "Host", "", host, out);
+	if (config->default_headers) {
+		http_write_default(config, "User-Agent", "", AGENT, out);
+		http_write_default(config, "Accept", "", "*/*", out);
+	}
+	if (config->http_version == LB_HTTP_1_1)
+		http_write_default(config, "Connection", "", "close", out);
 	if (lb_check_basic(config, basic))
 		http_write_default(config, "Authorization", "Basic ", basic, out);
 	for (size_t i = 0; i < config->headers_count; i++) {
@@ -67,15 +72,23 @@ static bool http_fits(char want, char c)
 	return want == '?' ? c == '0' || c == '1' : c == want;
 }
 
+static bool http_is_among(uint32_t status, const struct lb_status_range *all, size_t count)
+{
+	for (size_t i = 0; i < count; i++)
+		if (status >= all[i].from && status <= all[i].to)
+			return true;
+	return false;
+}
+
 static enum lb_verdict http_check_status(struct lb_answer *a)
 {
 	const struct lb_health_check_config *config = a->config;
 	bool good = !config->expect_status_count && a->number >= 200 && a->number < 400;
 
-	for (size_t i = 0; i < config->expect_status_count; i++)
-		good = good || (a->number >= config->expect_status[i].from &&
-				a->number <= config->expect_status[i].to);
-	if (!good)
+	a->pauses = http_is_among(a->number, config->pause_status, config->pause_status_count);
+	if (a->pauses)
+		return lb_answer_bad(a, "status %u asks for a pause", a->number);
+	if (!good && !http_is_among(a->number, config->expect_status, config->expect_status_count))
 		return lb_answer_bad(a, "status %u", a->number);
 	if (!lb_check_search_is_given(&config->search))
 		return LB_VERDICT_GOOD;

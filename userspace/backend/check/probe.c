@@ -112,8 +112,10 @@ void lb_probe_stop(struct lb_probe *p)
 
 static void probe_end(struct lb_probe *p, const char *cause)
 {
+	enum lb_probe_result failure = p->answer.pauses ? LB_PROBE_PAUSED : LB_PROBE_BAD;
+
 	probe_hang_up(p);
-	p->done(p, cause ? LB_PROBE_BAD : LB_PROBE_GOOD, cause);
+	p->done(p, cause ? failure : LB_PROBE_GOOD, cause);
 }
 
 /* Ends a probe whose conversation has begun. */
@@ -366,6 +368,9 @@ static void probe_on_event(struct lb_watch *w, uint32_t events)
 	if (!p->silent) {
 		if (!probe_say(p, p->header_len) || !probe_shake(p))
 			return;
+		if (p->connecting)
+			lb_timer_start(p->loop, &p->timer, p->config->timeout_ms);
+		p->connecting = false;
 		if (!probe_say(p, p->header_len + p->request_len)) {
 			(void)lb_watch_modify(p->loop, w, EPOLLIN | EPOLLOUT);
 			return;
@@ -378,6 +383,11 @@ static void probe_on_event(struct lb_watch *w, uint32_t events)
 	 */
 	if (w->fd >= 0 && (p->ssl || events & (EPOLLIN | EPOLLHUP | EPOLLERR)))
 		probe_listen_to(p);
+}
+
+static uint64_t probe_limit_ms(const struct lb_probe *p)
+{
+	return p->connecting ? p->config->connect_timeout_ms : p->config->timeout_ms;
 }
 
 static void probe_on_timeout(struct lb_timer *t)
@@ -394,7 +404,7 @@ static void probe_on_timeout(struct lb_timer *t)
 	}
 	snprintf(cause, sizeof(cause), "no %s in %llu ms",
 		 p->watch.fd >= 0 && p->connected ? "answer" : "connection",
-		 (unsigned long long)p->config->timeout_ms);
+		 (unsigned long long)probe_limit_ms(p));
 	probe_end(p, cause);
 }
 
@@ -519,11 +529,12 @@ void lb_probe_start(struct lb_probe *p)
 	p->sent = p->header_len = 0;
 	p->connected = p->shaken = p->silent = p->answered = p->broken = false;
 	p->by_datagram = p->config->by_datagram;
+	p->connecting = p->config->connect_timeout_ms && !p->by_datagram;
 	lb_answer_init(&p->answer, p->config);
 	p->answer.wants_tls = p->tls && p->tls_within;
 	err = probe_open_connection(p);
 	p->error = -err;
 	/* Set this at each start, because the last start may have set another function. */
 	p->timer.fn = err ? probe_on_failed : p->by_datagram ? probe_on_ask : probe_on_timeout;
-	lb_timer_start(p->loop, &p->timer, err || p->by_datagram ? 0 : p->config->timeout_ms);
+	lb_timer_start(p->loop, &p->timer, err || p->by_datagram ? 0 : probe_limit_ms(p));
 }

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * A single health check of a backend: connects, sends the request, reads the answer and judges it.
- * The owner can start a probe again after it has ended. A probe ends by itself, after `timeout_ms`
- * at the latest. It holds one descriptor while it runs, and nothing otherwise.
+ * The owner can start a probe again after it has ended. A probe ends by itself, at the latest after
+ * `connect_timeout_ms` and `timeout_ms`. It holds one descriptor while it runs, and nothing
+ * otherwise.
  *
  * When it has its result or is stopped, it says the goodbye of its protocol, and leaves the end of
  * the connection to hang_up.h.
@@ -23,6 +24,7 @@
 enum lb_probe_result {
 	LB_PROBE_GOOD,
 	LB_PROBE_BAD,
+	LB_PROBE_PAUSED, /* the backend has answered with a `pause_status` */
 	/* not checked: this host has no free descriptor, memory, port or address */
 	LB_PROBE_SKIPPED,
 };
@@ -64,7 +66,8 @@ struct lb_probe {
 	size_t sent;      /* bytes of header and request together */
 	bool by_datagram; /* the socket is one of UDP */
 	bool connected;
-	bool shaken;   /* the TLS handshake is complete */
+	bool connecting; /* the timer runs for `connect_timeout_ms` */
+	bool shaken;     /* the TLS handshake is complete */
 	bool silent;   /* the request is sent; only replies to the backend's messages may follow */
 	bool answered; /* the protocol has come to a verdict */
 	bool broken;   /* the connection or its TLS has failed */

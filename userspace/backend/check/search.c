@@ -71,6 +71,9 @@ enum lb_verdict lb_search_pattern(struct lb_answer *a, const struct lb_check_sea
 	/* Bytes that are no UTF-8 do not match. The last character may still be completed. */
 	if (r > 0)
 		*found |= FOUND_PATTERN;
+	/* No further bytes can help, so a backend that keeps the connection open fails now. */
+	if (!r && from && *from && lb_pattern_is_anchored(search->compiled))
+		return lb_answer_strange(a, "`expect_pattern` is not found in the answer");
 	return LB_VERDICT_MORE;
 }
 

@@ -159,6 +159,11 @@ void lb_check_write_question(const struct lb_health_check_config *config, FILE *
 		fprintf(out, "rcode %d\n", (int)config->expect_rcode[i]);
 	if (config->allow_silence)
 		fputs("silence\n", out);
+	if (config->http_version != LB_HTTP_1_1 || !config->default_headers)
+		fprintf(out, "http %d %d\n", (int)config->http_version, config->default_headers);
+	for (size_t i = 0; i < config->pause_status_count; i++)
+		fprintf(out, "pause %u-%u\n", (unsigned int)config->pause_status[i].from,
+			(unsigned int)config->pause_status[i].to);
 	if (!password && !config->role && !config->method && !config->headers_count &&
 	    !config->body.data && !config->steps_count &&
 	    !lb_check_search_is_given(&config->search)) {

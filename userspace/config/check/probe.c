@@ -140,6 +140,9 @@ static void probes_check_datagram(const struct check *c, struct block in, bool t
 			lb_yaml_get(in.node, "tls") ? "tls" : "tls_settings",
 			"is not supported for a check over UDP; remove the key, or check with "
 			"protocol: tcp");
+	if (c->rule->health_check.by_datagram && lb_yaml_get(in.node, "connect_timeout_ms"))
+		probes_complain(c, LB_CONFIG_WARNING, in, "connect_timeout_ms",
+				"does nothing for a check over UDP");
 }
 
 static void probes_check_backend(void *arg, const struct lb_own_check *own)

@@ -106,6 +106,12 @@ static const struct lb_schema_word send_name_words[] = {
 	{0},
 };
 
+static const struct lb_schema_word http_version_words[] = {
+	{"1.1", LB_HTTP_1_1},
+	{"1.0", LB_HTTP_1_0},
+	{0},
+};
+
 static const struct lb_schema_word ktls_words[] = {
 	{"auto", LB_KTLS_AUTO},
 	{"off", LB_KTLS_OFF},

@@ -470,7 +470,9 @@ def only_b(s):
 row(backends=[A, B], first=answers(A=b"HTTP/1.1 200 X\r\n\r\n", B=b"HTTP/1.1 404 X\r\n\r\n"),
     top=CLUSTER, health_check={
         **CHECK, "protocol": "http", "path": "/x", "host": NAME, "expect_status": [404], "port": 0,
-        "initial": "unknown", "tls": False, "send_proxy": True, "share": True,
+        "http_version": "1.0", "default_headers": False, "pause_status": [200],
+        "connect_timeout_ms": 3000 * PATIENCE, "initial": "unknown", "tls": False,
+        "send_proxy": True, "share": True,
         "slow_start_ms": 1})(only_b, "http_check")
 row(backends=[A, B], first=answers(B=b"PONG"),
     health_check={**CHECK, "send": "PING", "expect": "PONG"})(only_b, "text_check")
@@ -493,7 +495,9 @@ SETTINGS = {"enabled": True, "ignore_verify": False, "ca": "@ca", "crl": "@crl",
             "client_cert": "@client_cert", "client_key": "@client_key", "ktls": "auto",
             **BACKEND_POLICY}
 OWN_CHECK = {"enabled": True, "address": BACK, "port": PORTS["C"], "send_proxy": False, "tls": True,
-             "tls_name": NAME, "tls_settings": SETTINGS}
+             "tls_name": NAME, "tls_settings": SETTINGS, "interval_ms": 100, "fast_interval_ms": 50,
+             "down_interval_ms": 50, "timeout_ms": 3000 * PATIENCE,
+             "connect_timeout_ms": 3000 * PATIENCE, "rise": 1, "fall": 2}
 
 
 def c_speaks_tls(s):

@@ -11,8 +11,8 @@ static const struct lb_health_check_config checked = {
 	.enabled = true, .interval_ms = 1200, .rise = 2, .fall = 3};
 
 /*
- * Notes the results <answers>, 'g'ood or 'b'ad. After each one, the backend must be 'U'p or 'D'own
- * as <states> says.
+ * Notes the results <answers>: 'g'ood, 'b'ad or 'p'ause. After each one, the backend must be 'U'p,
+ * 'D'own or 'P'aused as <states> says.
  */
 static void assert_story(const struct lb_health_check_config *config, const char *answers,
 			 const char *states)
@@ -21,11 +21,13 @@ static void assert_story(const struct lb_health_check_config *config, const char
 
 	lb_health_init(&h, config);
 	for (size_t i = 0; answers[i]; i++) {
-		bool was = h.up;
-		bool changed = lb_health_note(&h, config, answers[i] == 'g');
+		struct lb_health was = h;
+		bool changed = answers[i] == 'p' ? lb_health_note_pause(&h)
+						 : lb_health_note(&h, config, answers[i] == 'g');
 
 		assert_int_equal(h.up, states[i] == 'U');
-		assert_int_equal(changed, was != h.up);
+		assert_int_equal(h.paused, states[i] == 'P');
+		assert_int_equal(changed, was.up != h.up || was.paused != h.paused);
 	}
 }
 
@@ -52,6 +54,12 @@ static void the_first_answer_decides_alone(void **state)
 	assert_story(&checked, "gb", "UU");
 	assert_story(&unknown, "gbb", "UUU");
 	assert_story(&unknown, "bgg", "DDU");
+}
+
+static void a_pause_begins_and_ends_at_once_but_not_for_a_backend_that_is_down(void **state)
+{
+	assert_story(&checked, "pgppg", "PUPPU");
+	assert_story(&checked, "gpbbpbbbpgpgg", "UPPPPPPDDDDDU");
 }
 
 static void without_checks_a_backend_is_up(void **state)
@@ -121,6 +129,8 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(rise_and_fall_must_come_in_a_row),
 		cmocka_unit_test(the_first_answer_decides_alone),
+		cmocka_unit_test(
+			a_pause_begins_and_ends_at_once_but_not_for_a_backend_that_is_down),
 		cmocka_unit_test(without_checks_a_backend_is_up),
 		cmocka_unit_test(a_change_is_made_within_one_interval),
 		cmocka_unit_test(each_state_has_its_interval),

@@ -34,6 +34,15 @@ static void the_request_is_as_configured(void **state)
 		 "PUT / HTTP/1.1\r\nAccept: */*\r\nConnection: close\r\nhost: a\r\nUser-Agent: "
 		 "b\r\n"
 		 "Accept-Language: c\r\nX-Key: abc\r\nContent-Length: 5\r\n\r\np=abc"},
+		{"protocol: http, http_version: 1.0, default_headers: false",
+		 {NULL},
+		 "more",
+		 "GET / HTTP/1.0\r\n\r\n"},
+		{"protocol: http, default_headers: false, host: host",
+		 {NULL},
+		 "more",
+		 "GET / HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n"},
+		{"protocol: http, pause_status: [200]", {OK}, "status 200 asks for a pause"},
 		{"protocol: http, method: HEAD", {OK "Content-Length: 5\r\n\r\n"}, "good"},
 	};
 

@@ -64,6 +64,16 @@ static void a_silent_backend_is_bad_when_the_time_is_over(void **state)
 	assert_string_equal(cause, "no answer in 20 ms");
 }
 
+static void the_limit_for_the_answer_follows_that_for_the_connect(void **state)
+{
+	struct lb_health_check_config patient = check;
+
+	patient.connect_timeout_ms = 3600000;
+	probe.config = &patient;
+	a_silent_backend_is_bad_when_the_time_is_over(state);
+	probe.config = &check;
+}
+
 /* No socket can be created for AF_UNSPEC, so the first check cannot even start. */
 static void a_check_after_a_stopped_one_reports_its_own_error(void **state)
 {
@@ -97,6 +107,8 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test_setup_teardown(a_silent_backend_is_bad_when_the_time_is_over,
 						setup, teardown),
+		cmocka_unit_test_setup_teardown(
+			the_limit_for_the_answer_follows_that_for_the_connect, setup, teardown),
 		cmocka_unit_test_setup_teardown(a_check_after_a_stopped_one_reports_its_own_error,
 						setup, teardown),
 		cmocka_unit_test_setup_teardown(a_check_that_cannot_begin_says_why, setup,
