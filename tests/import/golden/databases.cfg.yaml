@@ -38,6 +38,8 @@ rules:
     health_check:
       protocol: http
       method: GET
+      http_version: 1.1
+      default_headers: false
       path: /primary
       host: db
       headers: ["X-Probe: 1"]
@@ -47,8 +49,8 @@ rules:
     retries: 3
     redispatch: false
 
-  # original:37: note: `option mysql-check`: a server that refuses only the check's user counts as
-  #   up
+  # original:37: note: `option mysql-check`: the check sends the same bytes; `protocol: mysql` could
+  #   also query
   - name: galera
     listen: "10.0.0.100:3306"
     backends:
@@ -57,7 +59,12 @@ rules:
       - {name: three, addr: "10.0.1.3:3307", backup: true, drain: true}
     balance: least_connections
     timeouts: {keepalive_ms: 2h}
-    health_check: {protocol: mysql, user: haproxy, query: ""}
+    health_check:
+      steps:
+        - {expect_pattern: "(?s)^..\\x00\\x00[^\\xff]"}
+        - send_hex: "290000010082000000800001210000000000000000000000000000000000000000000000686170726f787900000100000001"
+          expect_pattern: "(?s)^..\\x00\\x02[^\\xff]"
+      connect_timeout_ms: 3s
     backups: first
     on_up: reset_backups
 
@@ -73,5 +80,6 @@ rules:
         - {send: "info replication\r\n", expect_contains: "role:master"}
         - {send: "QUIT\r\n"}
       fast_interval_ms: 500ms
+      connect_timeout_ms: 3s
       fall: 2
     redispatch: false

@@ -1,4 +1,4 @@
-# Imported from original, with 23 differences. `man lb-import` says what differs for every file.
+# Imported from original, with 21 differences. `man lb-import` says what differs for every file.
 # original:10: differs: `http-request` has no counterpart and is left out [security]
 # original:2: differs: `maxconnrate` has no counterpart and is left out [other]
 # original:9: differs: `bind`: /run/web.sock is left out: a rule listens only on IP addresses
@@ -24,15 +24,21 @@ rules:
   #   [other]
   # original:17: differs: `server`: `send-proxy` holds for all servers together, so it is that of a
   #   [other]
-  # original:17: differs: `server`: `inter` holds for all servers together, so it is that of a
-  #   [other]
   # original:18: differs: `server`: this server is left out: unix sockets are not supported [other]
   - name: web
     listen: "0.0.0.0:80"
     backends:
       - {name: a, addr: "10.0.0.1:80"}
-      - {name: b, addr: "10.0.0.2:80"}
-    health_check: {interval_ms: 1s, fast_interval_ms: 1s, timeout_ms: 1s, fall: 3, rise: 2}
+      - name: b
+        addr: "10.0.0.2:80"
+        check: {send_proxy: true, interval_ms: 9s, fast_interval_ms: 9s, timeout_ms: 9s}
+    health_check:
+      send_proxy: false
+      interval_ms: 1s
+      fast_interval_ms: 1s
+      timeout_ms: 1s
+      fall: 3
+      rise: 2
 
   # original:22: differs: `balance rdp-cookie` has no counterpart: servers take turns [other]
   # original:23: differs: `timeouts.connect_ms` can be at most 1h [other]
@@ -42,8 +48,6 @@ rules:
   #   clients that it rejects may now be served [other]
   # original:28: differs: `stick on`: clients can stick only by their address, without a condition
   #   [other]
-  # original:29: differs: `server`: `fall` is left out: expected a number from 1 to 100, found "500"
-  #   [other]
   - name: mqtt
     listen: "0.0.0.0:1883"
     backends:
@@ -51,7 +55,7 @@ rules:
       - {name: b, addr: "10.0.0.2:1883"}
       - {name: c, addr: "10.0.0.3:1883", check: {enabled: false}}
     timeouts: {connect_ms: 1h}
-    health_check: {interval_ms: 2s, fast_interval_ms: 2s, timeout_ms: 2s, rise: 2}
+    health_check: {interval_ms: 2s, fast_interval_ms: 2s, timeout_ms: 2s, fall: 500, rise: 2}
     rate_limit: {connections_per_second: 20, burst: 200}
 
   # original:3: differs: `ssl-default-bind-options`: the option `ssl-max-ver` has no counterpart and

@@ -19,6 +19,8 @@ rules:
     health_check:
       protocol: http
       method: GET
+      http_version: 1.0
+      default_headers: false
       path: /shared
       expect_status: [204]
       interval_ms: 2s
@@ -40,7 +42,11 @@ rules:
     health_check:
       protocol: http
       method: GET
+      http_version: 1.0
+      default_headers: false
       path: /own
+      tls_settings: {ignore_verify: true}
+      tls: true
       interval_ms: 2s
       fast_interval_ms: 2s
       timeout_ms: 2s

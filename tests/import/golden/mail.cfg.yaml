@@ -18,9 +18,10 @@ rules:
     timeouts: {connect_ms: 5s, idle_ms: 1min}
     health_check:
       steps:
-        - {expect: "2"}
-        - {send: "EHLO lb.example.org\r\n", expect: "2"}
-        - {send: "QUIT\r\n"}
+        - {expect_pattern: "^2\\d\\d[ \\r]"}
+        - send: "EHLO lb.example.org\r\n"
+          expect_pattern: "^(2\\d\\d-.*\\r\\n)*2\\d\\d( .*)?\\r?\\n"
+        - {send: "QUIT\r\n", expect_pattern: "^2\\d\\d[- \\r]"}
 
   - name: imap-143
     listen: "0.0.0.0:143"
@@ -39,10 +40,17 @@ rules:
       client_ca: /etc/ssl/ca.pem
       client_auth: optional
     backends:
-      - {name: a, addr: "10.0.0.3:993", tls_name: imap.example.org}
-      - {name: b, addr: "10.0.0.4:993", tls_name: imap.example.org}
+      - name: a
+        addr: "10.0.0.3:993"
+        tls_name: imap.example.org
+        check: {tls_name: imap.example.org}
+      - name: b
+        addr: "10.0.0.4:993"
+        tls_name: imap.example.org
+        check: {tls_name: imap.example.org}
     sticky: {ttl_ms: 30min, max_clients: 204800, ipv6_prefix: 128}
     backend_tls: {ca: /etc/ssl/ca.pem}
+    health_check: {tls_settings: {ca: /etc/ssl/ca.pem}, tls: true}
     missing_close_notify: fin
 
   - name: ldap
@@ -50,7 +58,7 @@ rules:
     backends:
       - {name: dc, addr: "10.0.0.5:389"}
     health_check:
-      send: "0\x0c\x02\x01\x01`\x07\x02\x01\x03\x04\x00\x80\x00"
-      expect_contains: "\n\x01\x00"
+      send_hex: "300c020101600702010304008000"
+      expect_pattern: "(?s)^\\x30([\\x00-\\x7f]|\\x81.|\\x82..|\\x84....)\\x02\\x01\\x01\\x61([\\x00-\\x7f]|\\x81.|\\x82..|\\x84....)\\x0a\\x01\\x00"
       address: "10.9.0.5"
     retries: 0

@@ -32,9 +32,12 @@ rules:
         health_check:
           protocol: http
           method: HEAD
+          http_version: 1.0
+          default_headers: false
           path: /ready
           host: shop.example.org
           expect_status: [200-204, 301]
+          tls_settings: {ignore_verify: true}
           tls: true
           interval_ms: 2s
           fast_interval_ms: 2s
