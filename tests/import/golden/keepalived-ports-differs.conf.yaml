@@ -1,8 +1,8 @@
 # Imported from original, with 1 difference. `man lb-import` says what differs for every file.
 
 defaults:
-  retries: 0
   balance: source_hash
+  retries: 0
   source: client
   timeouts: {idle_ms: 15min}
 
@@ -11,7 +11,7 @@ rules:
   #   as sshd, now keep their ports [other]
   # original:2: note: `virtual_server`: backends see the client's address, but over TCP another
   #   port. They must answer through this host, which needs no rule that marks packets
-  # original:3: note: `lb_algo`: the hash is another one, so clients change their server once, at
+  # original:4: note: `lb_algo`: the hash is another one, so clients change their server once, at
   #   the move
   - name: port-0
     listen: ["192.0.2.1:1-79", "192.0.2.1:81-65535"]
@@ -20,9 +20,9 @@ rules:
     timeouts: {connect_ms: 1min, half_closed_ms: 2min}
     hash_by: host
 
-  # original:10: note: `virtual_server`: backends see the client's address, but over TCP another
+  # original:11: note: `virtual_server`: backends see the client's address, but over TCP another
   #   port. They must answer through this host, which needs no rule that marks packets
-  # original:11: note: `lb_algo`: the hash is another one, so clients change their server once, at
+  # original:13: note: `lb_algo`: the hash is another one, so clients change their server once, at
   #   the move
   - name: port-80
     listen: "192.0.2.1:80"
@@ -30,14 +30,20 @@ rules:
     timeouts: {connect_ms: 1min, half_closed_ms: 2min}
     hash_by: host
 
-  # original:21: note: `virtual_server`: backends see the client's address, but over TCP another
+  # original:23: note: `virtual_server`: backends see the client's address, but over TCP another
   #   port. They must answer through this host, which needs no rule that marks packets
   - name: ike-udp
     protocol: udp
     listen: ["192.0.2.2:500", "192.0.2.2:4500"]
-    backends:
-      - {addr: "10.0.0.3", check: {port: 22}}
-    health_check: {interval_ms: 1min, fast_interval_ms: 1s, timeout_ms: 5s, fall: 2, rise: 1}
-    on_down: keep
+    backends: ["10.0.0.3"]
     balance: least_connections
+    health_check:
+      protocol: tcp
+      port: 22
+      interval_ms: 1min
+      fast_interval_ms: 1s
+      timeout_ms: 5s
+      fall: 2
+      rise: 1
+    on_down: keep
     timeouts: {idle_ms: 5min}

@@ -5,12 +5,12 @@
 #   2)
 
 defaults:
-  health_check: {timeout_ms: 5s, fall: 4, rise: 1}
+  health_check: {timeout_ms: 5s, fall: 4}
   retries: 0
   source: client
 
 rules:
-  # original:12: note: `lb_kind`: backends see the client's address, but over TCP another port. They
+  # original:13: note: `lb_kind`: backends see the client's address, but over TCP another port. They
   #   must answer through this host, which needs no rule that marks packets
   - name: port-443
     listen: "192.0.2.1:443"
@@ -18,20 +18,24 @@ rules:
       - {addr: "10.0.0.1:443", weight: 3, check: {port: 8443}}
       - "10.0.0.2:443"
       - {addr: "10.0.0.9:443", backup: true, check: {enabled: false}}
+    sticky: {ttl_ms: 6min, ipv4_prefix: 24}
     health_check:
       protocol: http
+      http_version: 1.0
       path: /readyz
       expect_status: [200, 204]
       tls: true
       interval_ms: 2500ms
       fast_interval_ms: 3s
+      down_interval_ms: 3s
+      connect_timeout_ms: 5s
+      rise: 2
     on_down: reset
     on_up: reset_backups
     redispatch: false
-    sticky: {ttl_ms: 6min, ipv4_prefix: 24}
     timeouts: {connect_ms: 1min, idle_ms: 1h, half_closed_ms: 7s}
 
-  # original:38: note: `virtual_server`: backends see the client's address, but over TCP another
+  # original:39: note: `virtual_server`: backends see the client's address, but over TCP another
   #   port. They must answer through this host, which needs no rule that marks packets
   - name: resolvers-udp
     protocol: udp
@@ -43,5 +47,6 @@ rules:
       dns_type: soa
       expect_rcode: noerror
       interval_ms: 1min
-      fast_interval_ms: 10ms
+      fast_interval_ms: 1min
+      rise: 1
     timeouts: {idle_ms: 1min}

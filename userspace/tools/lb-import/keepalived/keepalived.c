@@ -14,11 +14,9 @@
 	"weight|uthreshold|inhibit_on_failure|lvs_method|" TIMING "|" LB_KEEPALIVED_CHECKS
 #define HARMLESS                                                                                \
 	"nat_mask|ip_family|warmup|ha_suspend|omega|smtp_alert|snmp_name|sorry_server_inhibit|" \
-	"sh-fallback|mh-fallback"
+	"sh-fallback|mh-fallback|quorum 1|hysteresis 0|lthreshold 0|sorry_server_lvs_method NAT"
 /* What keepalived goes on doing when its virtual servers are gone. */
-#define STAYS                                                                                      \
-	"global_defs|vrrp_*|static_*|bfd_instance|track_*|garp_group|SSL|net_namespace*|instance|" \
-	"linkbeat_*"
+#define STAYS "global_defs|vrrp_*|static_*|bfd_instance|track_*|garp_group|SSL|instance|linkbeat_*"
 
 /* The timeouts of IPVS, as `ipvsadm -L --timeout` shows them. */
 #define IPVS_TCP_MS (15 * LB_MINUTE)
@@ -56,17 +54,19 @@ static void keepalived_account_for(const struct lb_stmt *block, const char *carr
 		else if (!lb_stmt_is(s, carried))
 			lb_remark_unknown(s);
 		if (lb_stmt_is(s, "lb_kind|lvs_method") && strcmp(lb_stmt_word(s, 1), "NAT"))
-			lb_remark_differs(
-				s,
-				"%.20s becomes a proxy: backends must listen on their own "
-				"address, and see that of this host",
-				lb_stmt_word(s, 1));
+			lb_remark_outage(s,
+					 "%.20s becomes a proxy: backends must listen on their own "
+					 "address, and see that of this host",
+					 lb_stmt_word(s, 1));
 	}
 }
 
+/* UDP is keepalived's default. */
 static bool keepalived_is_udp(const struct lb_stmt *block)
 {
-	return !strcasecmp(lb_stmt_word(lb_stmt_find(block, "protocol"), 1), "UDP");
+	const struct lb_stmt *s = lb_stmt_find(block, "protocol");
+
+	return !s || !strcasecmp(lb_stmt_word(s, 1), "UDP");
 }
 
 /* The first port from <from> on that has a service at <host> with the protocol of <block>. */
@@ -140,10 +140,13 @@ static void keepalived_real_server(struct lb_node *rule, const struct lb_stmt *s
 	lb_node_number(backend, "weight", weighs && share ? share : 1);
 	if (!share)
 		lb_node_word(backend, "drain", "true");
-	if (limit)
+	if (limit && lb_stmt_number(limit, lb_stmt_word(limit, 1))) {
 		lb_node_number(backend, "max_connections",
 			       lb_stmt_number(limit, lb_stmt_word(limit, 1)));
-	lb_keepalived_check(rule, backend, s);
+		lb_remark_routing(limit,
+				  "a full server now gets a client as soon as one connection "
+				  "has ended; IPVS waits for a quarter of them");
+	}
 	keepalived_account_for(s, REAL_CARRIED);
 }
 
@@ -163,13 +166,28 @@ static bool keepalived_inhibits(const struct lb_stmt *block)
 			first = s;
 			inhibits = own;
 		} else if (own != inhibits) {
-			lb_remark_differs(s,
-					  "`inhibit_on_failure` holds for all servers together, so "
-					  "it is that of line %u",
-					  first->line);
+			lb_remark_outage(s,
+					 "`inhibit_on_failure` holds for all servers together, so "
+					 "it is that of line %u",
+					 first->line);
 		}
 	}
 	return inhibits;
+}
+
+/* An inhibited server stays in IPVS with the weight 0, and some clients still go to it. */
+static void keepalived_name_inhibited(const struct lb_node *rule, const struct lb_stmt *block)
+{
+	const struct lb_stmt *scheduler = lb_stmt_find(block, "lb_algo|lvs_sched");
+
+	if (lb_word_among(lb_stmt_word(scheduler, 1), "sh|mh") &&
+	    !lb_stmt_find(block, "sh-fallback|mh-fallback"))
+		lb_remark_routing(scheduler, "the clients of a failed server now get another one; "
+					     "with `inhibit_on_failure`, IPVS refuses them");
+	if (lb_node_get(rule, "sticky"))
+		lb_remark_routing(lb_stmt_find(block, "persistence_timeout"),
+				  "clients now leave a failed server; with `inhibit_on_failure` "
+				  "they stay, unless net.ipv4.vs.expire_quiescent_template is set");
 }
 
 /* A server that fails leaves IPVS and takes its connections along, unless it is only inhibited. */
@@ -177,19 +195,15 @@ static void keepalived_failover(struct lb_node *rule, const struct lb_stmt *bloc
 {
 	const struct lb_stmt *sorry = lb_stmt_find(block, "sorry_server");
 	bool inhibits = keepalived_inhibits(block);
-	struct lb_node *backends;
+	bool checked;
 
-	if (sorry) {
-		struct lb_node *backend = keepalived_add_server(rule, sorry);
-
-		lb_node_word(backend, "backup", "true");
-		lb_node_word(backend, "check.enabled", "false");
-	}
-	backends = lb_node_get(rule, "backends");
-	if (!lb_node_get(rule, "health_check")) {
-		lb_node_each (backend, backends)
-			lb_node_move(lb_node_get(backend, "check"), NULL);
-	} else if (!udp || (inhibits && !lb_stmt_find(block, "ops"))) {
+	if (sorry)
+		lb_node_word(keepalived_add_server(rule, sorry), "backup", "true");
+	lb_keepalived_checks(rule, udp);
+	checked = lb_node_get(rule, "health_check");
+	if (checked && inhibits)
+		keepalived_name_inhibited(rule, block);
+	if (checked && (!udp || (inhibits && !lb_stmt_find(block, "ops")))) {
 		if (udp || !inhibits)
 			lb_node_word(rule, "on_down", inhibits ? "keep" : "reset");
 		if (sorry)
@@ -213,7 +227,7 @@ static void keepalived_balance(struct lb_node *rule, const struct lb_stmt *s, co
 	else if (!strcmp(method, "twos"))
 		lb_node_word(rule, "balance", "random_two");
 	if (!lb_word_among(method, "rr|wrr|lc|wlc|sh|mh|twos"))
-		lb_remark_differs(s, "the scheduler %.20s has no exact counterpart", method);
+		lb_remark_routing(s, "the scheduler %.20s has no exact counterpart", method);
 }
 
 static void keepalived_persistence(struct lb_node *rule, const struct lb_stmt *block)
@@ -226,7 +240,7 @@ static void keepalived_persistence(struct lb_node *rule, const struct lb_stmt *b
 	if (!ms)
 		return;
 	lb_shared_limit(rule, "sticky.ttl_ms", s, ms, 365 * LB_DAY);
-	if (strchr(lb_stmt_word(block, 1), ':'))
+	if (strchr(lb_stmt_word(lb_stmt_find(block, "real_server"), 1), ':'))
 		lb_node_number(rule, "sticky.ipv6_prefix",
 			       mask ? lb_stmt_number(mask, lb_stmt_word(mask, 1)) : 128);
 	else if (mask &&
@@ -237,24 +251,28 @@ static void keepalived_persistence(struct lb_node *rule, const struct lb_stmt *b
 		lb_remark_unknown(mask);
 }
 
+/* Writes the timeout <name> of `lvs_timeouts`, in which 0 leaves that of IPVS. */
+static void keepalived_timeout(struct lb_node *rule, const char *path, const struct lb_stmt *s,
+			       const char *name, uint64_t fallback)
+{
+	size_t i = lb_stmt_search(s, 1, name);
+	uint64_t ms = i ? lb_stmt_number(s, lb_stmt_word(s, i + 1)) * LB_SECOND : 0;
+
+	lb_shared_limit(rule, path, s, ms ?: fallback, 365 * LB_DAY);
+}
+
 static void keepalived_timeouts(struct lb_node *rule, const struct lb_stmt *block, bool udp)
 {
 	const struct lb_stmt *s =
 		lb_stmt_find(lb_stmt_find(block->parent, "global_defs"), "lvs_timeouts");
-	size_t i = lb_stmt_search(s, 1, udp ? "udp" : "tcp"), fin = lb_stmt_search(s, 1, "tcpfin");
 
-	if (!udp)
-		lb_node_time(rule, "timeouts.connect_ms", IPVS_SYN_MS);
-	lb_shared_limit(rule, "timeouts.idle_ms", s,
-			i     ? lb_stmt_number(s, lb_stmt_word(s, i + 1)) * LB_SECOND
-			: udp ? IPVS_UDP_MS
-			      : IPVS_TCP_MS,
-			365 * LB_DAY);
-	if (!udp)
-		lb_shared_limit(rule, "timeouts.half_closed_ms", s,
-				fin ? lb_stmt_number(s, lb_stmt_word(s, fin + 1)) * LB_SECOND
-				    : IPVS_FIN_MS,
-				365 * LB_DAY);
+	if (udp) {
+		keepalived_timeout(rule, "timeouts.idle_ms", s, "udp", IPVS_UDP_MS);
+		return;
+	}
+	lb_node_time(rule, "timeouts.connect_ms", IPVS_SYN_MS);
+	keepalived_timeout(rule, "timeouts.idle_ms", s, "tcp", IPVS_TCP_MS);
+	keepalived_timeout(rule, "timeouts.half_closed_ms", s, "tcpfin", IPVS_FIN_MS);
 }
 
 static void keepalived_virtual_server(const struct lb_stmt *block)
@@ -263,7 +281,7 @@ static void keepalived_virtual_server(const struct lb_stmt *block)
 	const struct lb_stmt *scheduler = lb_stmt_find(block, "lb_algo|lvs_sched");
 	const struct lb_stmt *kind = lb_stmt_find(block, "lb_kind|lvs_method");
 	const char *method = scheduler ? lb_stmt_word(scheduler, 1) : "wlc";
-	bool udp = keepalived_is_udp(block), tcp = !protocol[0] || !strcasecmp(protocol, "TCP");
+	bool udp = keepalived_is_udp(block), tcp = !strcasecmp(protocol, "TCP");
 	bool group = lb_stmt_is(block, "virtual_server group");
 	struct lb_node *rule;
 
@@ -271,8 +289,8 @@ static void keepalived_virtual_server(const struct lb_stmt *block)
 	    (lb_word_among(lb_stmt_word(block, 2), "|0") &&
 	     !lb_stmt_find(block, "persistence_timeout")) ||
 	    !lb_stmt_find(block, "real_server")) {
-		lb_remark_differs(block, "this virtual server is left out: a rule needs an "
-					 "address, a port of TCP or UDP, and servers");
+		lb_remark_outage(block, "this virtual server is left out: a rule needs an "
+					"address, a port of TCP or UDP, and servers");
 		return;
 	}
 	rule = lb_output_rule(block,
@@ -281,14 +299,17 @@ static void keepalived_virtual_server(const struct lb_stmt *block)
 					   udp ? "-udp" : ""));
 	if (udp)
 		lb_node_word(rule, "protocol", "udp");
+	if (!protocol[0])
+		lb_remark_note(block,
+			       "without `protocol`, keepalived makes this a service for UDP");
 	keepalived_listen(rule, block);
 	lb_stmt_each (s, block)
 		if (lb_stmt_is(s, "real_server"))
 			keepalived_real_server(rule, s, !lb_word_among(method, "rr|lc"));
 	lb_shared_scale_weights(rule);
-	keepalived_failover(rule, block, udp);
 	keepalived_balance(rule, scheduler, method);
 	keepalived_persistence(rule, block);
+	keepalived_failover(rule, block, udp);
 	if (!kind || !strcmp(lb_stmt_word(kind, 1), "NAT"))
 		lb_shared_client_source(rule, kind ?: block);
 	if (udp && lb_stmt_find(block, "ops"))
@@ -297,12 +318,22 @@ static void keepalived_virtual_server(const struct lb_stmt *block)
 	keepalived_account_for(block, VIRTUAL_CARRIED);
 }
 
+/* With a sync daemon, connections survive when the address moves to the other director. */
+static void keepalived_name_sync(const struct lb_stmt *block)
+{
+	const struct lb_stmt *s = lb_stmt_find(block, "lvs_sync_daemon*");
+
+	if (s)
+		lb_remark_outage(s, "connections now end when their address moves to another host");
+}
+
 void lb_keepalived_translate(const struct lb_stmt *root)
 {
 	const struct lb_stmt *vrrp = lb_stmt_find(root, "vrrp_instance");
 
 	lb_stmt_each (s, root) {
 		root->job->rule = NULL;
+		keepalived_name_sync(s);
 		if (lb_stmt_is(s, "virtual_server"))
 			keepalived_virtual_server(s);
 		else if (s == vrrp)

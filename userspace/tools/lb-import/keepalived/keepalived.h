@@ -16,8 +16,7 @@ void lb_keepalived_translate(const struct lb_stmt *root);
 uint64_t lb_keepalived_time(const struct lb_stmt *s, uint64_t fallback);
 /* Whether the switch <s>, which may be NULL, is on. */
 bool lb_keepalived_is_on(const struct lb_stmt *s);
-/* Writes the check of the block <server> into <rule>, and its exceptions into <backend>. */
-void lb_keepalived_check(struct lb_node *rule, struct lb_node *backend,
-			 const struct lb_stmt *server);
+/* Writes the checks of the blocks that the backends of <rule> come from. */
+void lb_keepalived_checks(struct lb_node *rule, bool udp);
 
 #endif
