@@ -22,6 +22,7 @@
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "base/shortage.h"
+#include "base/unix_addr.h"
 #include "loop/thread.h"
 
 #define CLIENTS_MAX 16u
@@ -472,6 +473,7 @@ static int admin_open_socket(struct lb_admin *a)
 
 	if (!lb_admin_socket_path(a->opts.socket, a->opts.instance, a->path))
 		return -ENAMETOOLONG;
+	lb_unix_forbid(a->path);
 	err = -EINVAL;
 	if (a->opts.fd >= 0)
 		err = lb_admin_socket_adopt(&a->socket, a->path, SOCK_STREAM, a->opts.fd);

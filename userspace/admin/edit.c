@@ -243,8 +243,9 @@ static const char *edit_plan_add(struct lb_admin_job *job, const struct lb_confi
 		removal->is_undone = true;
 		return NULL;
 	}
-	if (*r->backend == '/' || strstr(r->backend, ":/") || strstr(r->backend, "@/"))
-		return "expected a host and a port; unix sockets are not supported";
+	/* A server on a unix socket trusts the daemon's user, which the caller need not be. */
+	if (*r->backend == '/' || strstr(r->backend, ":/") || strchr(r->backend, '@'))
+		return "expected a host and a port; only lb.yaml can add a unix socket";
 	if (!strpbrk(r->backend, ":."))
 		return "expected an address with its port, such as 10.0.0.1:80";
 	return lb_config_edits_add(edits, &added) ? "out of memory" : NULL;

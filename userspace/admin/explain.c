@@ -10,6 +10,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/server_addr.h"
+#include "base/unix_addr.h"
 #include "service/bans.h"
 #include "service/prospect.h"
 #include "service/rule_path.h"
@@ -181,7 +182,7 @@ static json_t *explain_backends(struct question *q, const struct lb_select_prosp
 		bool same = b->addr.sa.sa_family == q->client->sa.sa_family;
 
 		q->same_family |= same;
-		q->other_family |= !same;
+		q->other_family |= !same && !lb_addr_is_unix(&b->addr);
 		explain_append(q, backends,
 			       json_pack("{s:s,s:s?,s:s,s:b}", "backend", b->config->addr, "name",
 					 lb_backend_name(b), "address",

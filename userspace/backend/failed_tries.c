@@ -26,6 +26,7 @@ enum lb_try_failure lb_try_failure_of(int error)
 {
 	switch (error) {
 	case ECONNREFUSED:
+	case ENOENT: /* the server has removed its unix socket */
 		return LB_TRY_REFUSED;
 	case ETIMEDOUT:
 		return LB_TRY_TIMEOUT;

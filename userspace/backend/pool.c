@@ -14,6 +14,7 @@
 #include "backend/source/source.h"
 #include "base/cleanup.h"
 #include "base/server_addr.h"
+#include "base/unix_addr.h"
 #include "config/portless.h"
 #include "config/probe.h"
 
@@ -167,8 +168,10 @@ int lb_pool_new_backend(struct lb_pool_entry *entry, const struct lb_rule_config
 	const struct lb_backend_config *config = &entry->config;
 	struct lb_backend *b = calloc(1, sizeof(*b));
 
-	if (!b)
+	if (!b || (lb_addr_is_unix(addr) && lb_unix_addr_hold(addr, config->addr))) {
+		free(b);
 		return -ENOMEM;
+	}
 	b->config = config;
 	b->pool = entry->pool;
 	b->entry = entry;
@@ -355,6 +358,8 @@ static void pool_backend_free(struct lb_backend *b)
 	lb_sources_free(b);
 	lb_server_port_set(&b->server_port, NULL, false);
 	lb_server_port_set(&b->check_port, NULL, false);
+	if (lb_addr_is_unix(&b->addr))
+		lb_unix_addr_put(&b->addr);
 	free(b);
 }
 

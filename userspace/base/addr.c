@@ -14,6 +14,7 @@
 #include <string.h>
 
 #include "base/decimal.h"
+#include "base/unix_addr.h"
 
 /* Decimal digits only, 1..65535. */
 static int addr_parse_port(const char *text, uint16_t *ret)
@@ -188,6 +189,7 @@ bool lb_addr_equal(const struct lb_addr *a, const struct lb_addr *b)
 	case AF_INET:
 		return a->in4.sin_addr.s_addr == b->in4.sin_addr.s_addr;
 	case AF_INET6:
+	case AF_UNIX:
 		return a->in6.sin6_scope_id == b->in6.sin6_scope_id &&
 		       IN6_ARE_ADDR_EQUAL(&a->in6.sin6_addr, &b->in6.sin6_addr);
 	default:
@@ -242,7 +244,7 @@ void lb_addr_to_bytes(const struct lb_addr *a, uint8_t bytes[16])
 
 	lb_addr_map(&mapped);
 	memset(bytes, 0, 16);
-	if (mapped.sa.sa_family == AF_INET6)
+	if (mapped.sa.sa_family == AF_INET6 || lb_addr_is_unix(a))
 		memcpy(bytes, &mapped.in6.sin6_addr, 16);
 }
 
@@ -304,6 +306,8 @@ const char *lb_addr_format(const struct lb_addr *a, char buf[LB_ADDR_STR_MAX])
 		if (a->in6.sin6_scope_id)
 			snprintf(scope, sizeof(scope), "%%%u", a->in6.sin6_scope_id);
 		snprintf(buf, LB_ADDR_STR_MAX, "[%s%s]:%u", host, scope, lb_addr_port(a));
+	} else if (lb_addr_is_unix(a)) {
+		lb_unix_addr_format(a, buf);
 	} else {
 		snprintf(buf, LB_ADDR_STR_MAX, "-");
 	}
@@ -317,5 +321,7 @@ const char *lb_addr_format_host(const struct lb_addr *a, char buf[LB_ADDR_STR_MA
 		inet_ntop(AF_INET, &a->in4.sin_addr, buf, LB_ADDR_STR_MAX);
 	else if (a->sa.sa_family == AF_INET6)
 		inet_ntop(AF_INET6, &a->in6.sin6_addr, buf, LB_ADDR_STR_MAX);
+	else if (lb_addr_is_unix(a))
+		lb_unix_addr_format(a, buf);
 	return buf;
 }

@@ -13,7 +13,10 @@
 #include <stdint.h>
 #include <sys/socket.h>
 
-/* The family is AF_INET, AF_INET6 or, when all zero, none (AF_UNSPEC). */
+/*
+ * The family is AF_INET, AF_INET6 or, when all zero, none (AF_UNSPEC). A backend may also have
+ * AF_UNIX (base/unix_addr.h), without a port, and with a length of 0.
+ */
 struct lb_addr {
 	union {
 		struct sockaddr sa;
@@ -22,8 +25,8 @@ struct lb_addr {
 	};
 };
 
-/* "[2001:db8:ffff:ffff:ffff:ffff:255.255.255.255%scope]:65535" and its NUL fit. */
-#define LB_ADDR_STR_MAX 96
+/* Every address and its NUL fit. The longest one is "unix:@NAME@", with a name of 107 bytes. */
+#define LB_ADDR_STR_MAX 120
 
 /*
  * Numeric only: "1.2.3.4:80", "[2001:db8::1]:80", "[fe80::1%eth0]:80" (or "%2"). An empty host

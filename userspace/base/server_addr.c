@@ -6,6 +6,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/unix_addr.h"
+
 /* A DNS name and a port fit. */
 #define TEXT_BYTES 272
 
@@ -29,6 +31,8 @@ int lb_server_addr_parse(const char *text, struct lb_addr *ret)
 {
 	char whole[TEXT_BYTES];
 
+	if (lb_unix_is_meant(text))
+		return lb_unix_addr_parse(text, ret);
 	if (!lb_addr_parse(text, ret))
 		return 0;
 	if (!server_add_port(text, whole) || lb_addr_parse(whole, ret))

@@ -8,6 +8,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/unix_addr.h"
 #include "config/check/check.h"
 #include "config/schema/schema.h"
 
@@ -15,9 +16,15 @@
 #define WEIGHT_MAX   256u
 #define HOST_LETTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-."
 
+static const char *backends_place_of(const struct lb_backend_config *b)
+{
+	return lb_unix_is_meant(b->addr) ? b->addr : b->host;
+}
+
 static int backends_compare(const struct lb_backend_config *a, const struct lb_backend_config *b)
 {
-	return a->port != b->port ? a->port - b->port : strcmp(a->host, b->host);
+	return a->port != b->port ? a->port - b->port
+				  : strcmp(backends_place_of(a), backends_place_of(b));
 }
 
 /* Orders indexes of <items> by their backends, and those of one backend by themselves. */

@@ -11,6 +11,7 @@
 #include "base/array.h"
 #include "base/cleanup.h"
 #include "base/server_addr.h"
+#include "base/unix_addr.h"
 #include "config/config.h"
 #include "config/schema/schema.h"
 #include "config/yaml.h"
@@ -70,6 +71,8 @@ bool lb_config_is_same_backend(const char *a, const char *b)
 {
 	struct lb_addr one, other;
 
+	if (lb_unix_is_meant(a) || lb_unix_is_meant(b))
+		return !strcmp(a, b);
 	return !strcasecmp(a, b) ||
 	       (!lb_server_addr_parse(a, &one) && !lb_server_addr_parse(b, &other) &&
 		lb_addr_equal(&one, &other));
@@ -219,6 +222,9 @@ static const struct lb_yaml_node *edits_backends(struct editor *e, const struct 
 		const struct lb_config_edit *edit = &e->edits->all[i];
 
 		if (edit->remove || strcmp(edit->rule, title) != 0 || edits_is_listed(edit, list))
+			continue;
+		/* Only the file may open a unix socket to clients: see admin/edit.c. */
+		if (lb_unix_is_meant(edit->addr))
 			continue;
 		if (!longer) {
 			longer = edits_new(e, LB_YAML_SEQUENCE, list ?: node);

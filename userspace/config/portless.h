@@ -9,6 +9,7 @@
 #ifndef LB_CONFIG_PORTLESS_H
 #define LB_CONFIG_PORTLESS_H
 
+#include "base/unix_addr.h"
 #include "config/config.h"
 
 /* Whether <host> and <port> of a backend stand for SRV records, which tell the port. */
@@ -19,7 +20,7 @@ static inline bool lb_config_is_srv(const char *host, uint16_t port)
 
 static inline bool lb_config_is_portless(const struct lb_backend_config *b)
 {
-	return !b->port && !lb_config_is_srv(b->host, b->port);
+	return !b->port && !lb_config_is_srv(b->host, b->port) && !lb_unix_is_meant(b->addr);
 }
 
 bool lb_config_has_portless(const struct lb_rule_config *rule);

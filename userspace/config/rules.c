@@ -9,6 +9,7 @@
 #include "base/cleanup.h"
 #include "base/file_problem.h"
 #include "base/regular_file.h"
+#include "base/unix_addr.h"
 #include "config/check/check.h"
 #include "config/probe.h"
 #include "config/protocol.h"
@@ -71,10 +72,30 @@ static void rules_fill_in_graft(struct lb_graft_config *graft, const struct lb_y
 		graft->max_rtt_ms = 4;
 }
 
+static void rules_count_unix(const struct lb_backend_config *all, size_t count, size_t tally[2])
+{
+	for (size_t i = 0; i < count; i++)
+		tally[lb_unix_is_meant(all[i].addr)]++;
+}
+
+/* The kernel cannot select a unix socket. Flows to other backends may still move to it later. */
+static void rules_note_unix(struct lb_rule_config *rule)
+{
+	size_t tally[2] = {0};
+
+	rules_count_unix(rule->backends, rule->backends_count, tally);
+	for (size_t i = 0; i < rule->sni_count; i++)
+		rules_count_unix(rule->sni[i].backends, rule->sni[i].backends_count, tally);
+	for (size_t path = LB_CARRIER_RELAY + 1; tally[true] && path < LB_CARRIER_MAX_; path++)
+		if (!rule->obstacle[path] && (path == LB_CARRIER_NAT || !tally[false]))
+			rule->obstacle[path] = LB_WHY_UNIX_SOCKET;
+}
+
 /* The schema's rows name the paths for TCP. Only the daemon adds a header to datagrams. */
 static void rules_find_obstacles(struct lb_rule_config *rule)
 {
 	lb_schema_find_obstacles(&lb_schema_rule, rule, rule->obstacle);
+	rules_note_unix(rule);
 	if (!lb_config_is_udp(rule) || rule->proxy_protocol == LB_PROXY_PROTOCOL_OFF)
 		return;
 	for (size_t path = LB_CARRIER_RELAY + 1; path < LB_CARRIER_MAX_; path++)

@@ -14,6 +14,7 @@
 #include "base/server_addr.h"
 #include "config/probe.h"
 #include "tls/for_checks.h"
+#include "base/unix_addr.h"
 
 /* Host names have 253 characters at most, and `host` has 255. */
 #define NAME_BYTES 256
@@ -109,7 +110,7 @@ static const char *check_host(const struct lb_backend *b, const struct lb_rule_c
 		return lb_addr_format(&b->addr, buf);
 	if (to->tls && !b->config->tls_name)
 		name = check_name_of_clients(rule, to, buf);
-	return name ? name : b->config->addr;
+	return name ?: lb_addr_is_unix(&b->addr) ? b->config->host : b->config->addr;
 }
 
 /* Builds what a check sends after it has connected. Returns 0 or -ENOMEM. */

@@ -19,6 +19,7 @@
 #include "backend/source/source.h"
 #include "base/cleanup.h"
 #include "base/shortage.h"
+#include "base/unix_addr.h"
 
 #define READ_BYTES 4096
 #define READS_MAX  8
@@ -322,7 +323,7 @@ static size_t probe_write_proxy_v1(const struct lb_probe *p, char *buf, size_t s
 	struct lb_addr own = {0}, peer = p->addr;
 	socklen_t len = sizeof(own);
 
-	if (getsockname(p->watch.fd, &own.sa, &len))
+	if (lb_addr_is_unix(&peer) || getsockname(p->watch.fd, &own.sa, &len))
 		return (size_t)snprintf(buf, size, PROXY_UNKNOWN);
 	lb_addr_unmap(&own);
 	lb_addr_unmap(&peer);

@@ -13,6 +13,7 @@
 #include "backend/server_ports.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "base/unix_addr.h"
 #include "host/route.h"
 
 /* Time after which this host is asked again whether it has a source address. */
@@ -96,6 +97,9 @@ int lb_sources_set(struct lb_backend *b, const struct lb_sources_env *env,
 	struct lb_sources *s = b->sources_made;
 	int err;
 
+	/* A unix socket has neither a source address nor a local port. */
+	if (lb_addr_is_unix(&b->addr))
+		return 0;
 	/* Reuse an earlier struct with the same addresses, if there is one. */
 	while (s && (s->client != client || !source_is_same(s, b, own, count)))
 		s = s->older;
@@ -216,6 +220,8 @@ int lb_source_connect_port(struct lb_source *s, uint16_t port, const struct lb_a
 	LB_AUTO_CLOSE int fd = -1;
 	int err;
 
+	if (lb_addr_is_unix(to))
+		return lb_unix_connect(to);
 	/* While that backend is down, a socket with its port could even connect to itself. */
 	if (lb_server_port_is_local(port, false))
 		return -EADDRINUSE;

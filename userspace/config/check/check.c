@@ -264,6 +264,7 @@ static void check_part(void *arg, struct lb_rule_config *part, size_t index,
 	lb_config_check_probe(part, index, node, notices);
 	lb_config_check_effect(part, index, node, notices);
 	lb_config_check_source(part, index, node, notices);
+	lb_config_check_unix(c.config, part, index, node, notices);
 }
 
 int lb_config_check(const struct lb_config *config, const struct lb_yaml_node *root,

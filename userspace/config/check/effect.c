@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "base/server_addr.h"
+#include "base/unix_addr.h"
 #include "config/check/check.h"
 #include "config/check/scheme.h"
 #include "config/portless.h"
@@ -148,7 +149,7 @@ static bool effect_has_source_for(const struct lb_backend_config *b, const struc
 {
 	struct lb_addr addr;
 
-	if (!count || lb_server_addr_parse(b->addr, &addr))
+	if (!count || lb_server_addr_parse(b->addr, &addr) || lb_addr_is_unix(&addr))
 		return true;
 	lb_addr_unmap(&addr);
 	for (size_t i = 0; i < count; i++)

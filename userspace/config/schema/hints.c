@@ -285,6 +285,10 @@ const char *lb_schema_unsupported(const struct lb_schema_key *key, const char *t
 			  key->type == LB_SCHEMA_DNS;
 	bool is_unix = text[0] == '/' || !strncmp(text, "unix:", 5) || !strncmp(text, "unix@", 5);
 
+	if (is_unix && key->type == LB_SCHEMA_BACKEND)
+		return "a unix socket is written unix:/PATH or unix:@NAME, with up to 107 bytes "
+		       "and "
+		       "no blanks";
 	return is_address && is_unix ? "unix sockets are not supported here" : NULL;
 }
 

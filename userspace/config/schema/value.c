@@ -13,6 +13,7 @@
 
 #include "base/cleanup.h"
 #include "base/server_addr.h"
+#include "base/unix_addr.h"
 #include "config/config.h"
 #include "config/listen.h"
 #include "config/schema/schema.h"
@@ -306,21 +307,32 @@ static bool value_split_service(const char *text, char host[HOST_BYTES], uint16_
 	return !lb_addr_split(number, x, sizeof(x), port);
 }
 
+/* False: <text> is malformed. The host of a unix socket is `localhost`, also for TLS. */
+static bool value_split_backend(const char *text, char host[HOST_BYTES], uint16_t *port)
+{
+	struct lb_addr addr;
+
+	if (lb_unix_is_meant(text)) {
+		snprintf(host, HOST_BYTES, "localhost");
+		return !lb_unix_addr_parse(text, &addr);
+	}
+	if (strchr(text, '/'))
+		return value_split_service(text, host, port);
+	if (value_is_service(text))
+		memcpy(host, text, strlen(text) + 1);
+	else if (lb_server_addr_split(text, host, HOST_BYTES, port))
+		return false;
+	return value_host_is_sound(text, host);
+}
+
 static int value_parse_backend(const struct lb_schema_key *key, const char *text, void *field)
 {
 	struct lb_backend_config *backend = field;
-	bool kubernetes = strchr(text, '/');
 	char host[HOST_BYTES];
 	uint16_t port = 0;
 	int r;
 
-	if (kubernetes && !value_split_service(text, host, &port))
-		return -EINVAL;
-	if (!kubernetes && value_is_service(text))
-		memcpy(host, text, strlen(text) + 1);
-	else if (!kubernetes && lb_server_addr_split(text, host, sizeof(host), &port))
-		return -EINVAL;
-	if (!kubernetes && !value_host_is_sound(text, host))
+	if (!value_split_backend(text, host, &port))
 		return -EINVAL;
 	r = value_store(text, &backend->addr);
 	if (r)

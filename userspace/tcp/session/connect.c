@@ -23,6 +23,7 @@
 #include "backend/failed_tries.h"
 #include "base/cleanup.h"
 #include "base/shortage.h"
+#include "base/unix_addr.h"
 #include "kernel/nat/nat.h"
 #include "limits/client_key.h"
 #include "rule/sticky.h"
@@ -128,6 +129,21 @@ static void connect_backend_drop(struct lb_session *s, bool own_fault)
 }
 
 /*
+ * The backlog of a unix socket is full. TCP would repeat its SYN, so the session repeats its
+ * connect, without a socket meanwhile. Returns 0, or -ETIMEDOUT when the try has had its time.
+ */
+static int connect_await_backlog(struct lb_session *s)
+{
+	struct lb_loop *loop = s->env->carrier.loop;
+	uint64_t now_ns = lb_loop_now_ns(loop), waited_ms = (now_ns - s->try_ns) / 1000000;
+
+	if (waited_ms >= s->served_by->config->timeouts.connect_ms)
+		return -ETIMEDOUT;
+	lb_timer_start(loop, &s->timer, lb_unix_pause_ms(waited_ms, now_ns ^ (uintptr_t)s));
+	return 0;
+}
+
+/*
  * Begins to connect to s->backend, for up to <ms>. Returns 0 when an event or the timer will tell
  * the result, or -errno.
  */
@@ -138,6 +154,8 @@ static int connect_start_connect(struct lb_session *s, uint64_t ms)
 	LB_AUTO_CLOSE int fd = lb_connect_source_choose(s) ? lb_connect_socket(s) : -NO_SOURCE;
 	int err;
 
+	if (fd == -EAGAIN && lb_addr_is_unix(&s->backend->addr))
+		return connect_await_backlog(s);
 	if (fd < 0)
 		return LB_TAKE_FD(fd);
 	err = lb_watch_add(loop, &leg->watch, fd, LB_LEG_EVENTS, s->pair.on_event);
@@ -221,7 +239,9 @@ static enum lb_step connect_on_start_failed(struct lb_session *s, int err)
 	 */
 	connect_note_error(s, -err);
 	connect_backend_drop(s, lb_is_own_shortage(err) || err == -EADDRNOTAVAIL);
-	s->reason = err == -EADDRNOTAVAIL ? LB_REASON_NO_PORT : LB_REASON_CONNECT_FAILED;
+	s->reason = err == -EADDRNOTAVAIL ? LB_REASON_NO_PORT
+		    : err == -ETIMEDOUT   ? LB_REASON_CONNECT_TIMEOUT
+					  : LB_REASON_CONNECT_FAILED;
 	if (!lb_is_own_shortage(err))
 		return LB_STEP_NEXT;
 	/* This host lacks memory or descriptors: another backend would not help. */
@@ -443,7 +463,8 @@ enum lb_step lb_connect_event(struct lb_session *s, unsigned int leg, uint32_t e
 	lb_account_connected(&s->env->account, s->served_by, s->backend,
 			     (s->connected_ns - s->try_ns) / 1000);
 	lb_connect_source_connected(s);
-	if (s->env->limits->nat)
+	lb_carrier_note_backend(&s->pair, &s->backend->addr);
+	if (s->env->limits->nat && !backend->is_unix)
 		lb_nat_lease_earn(s->env->limits->nat, s->backend,
 				  s->pair.leg[LB_LEG_CLIENT].watch.fd, backend->watch.fd,
 				  s->try_ns);
@@ -476,12 +497,14 @@ static enum lb_step connect_on_wait_timeout(struct lb_session *s)
 	return lb_connect_granted(s);
 }
 
+/* The session was held back, or has found the backlog of a unix socket full. */
 static enum lb_step connect_on_held_timeout(struct lb_session *s)
 {
 	enum lb_step step;
 	int err;
 
-	s->try_ns = lb_loop_now_ns(s->env->carrier.loop);
+	if (s->held)
+		s->try_ns = lb_loop_now_ns(s->env->carrier.loop);
 	err = connect_start_when_free(s, s->served_by->config->timeouts.connect_ms);
 	step = err ? connect_on_start_failed(s, err) : LB_STEP_WAIT;
 	return step == LB_STEP_NEXT ? connect_try_next(s) : step;
@@ -528,5 +551,7 @@ enum lb_step lb_connect_timeout(struct lb_session *s)
 		s->pausing = false;
 		return connect_try_next(s);
 	}
+	if (s->pair.leg[LB_LEG_BACKEND].watch.fd < 0)
+		return connect_on_held_timeout(s);
 	return connect_on_silence(s, lb_connect_source_timeout(s));
 }

@@ -235,6 +235,7 @@ static void handover_fill(struct lb_session *s, struct lb_handover *h)
 {
 	enum lb_why nat_why = __atomic_load_n(&s->rule->nat_why, __ATOMIC_RELAXED);
 
+	lb_carrier_note_backend(&s->pair, &h->backend_addr);
 	handover_fill_pair(&s->pair, h);
 	s->port = lb_addr_port(&h->backend_addr);
 	if (h->port_ours)

@@ -11,6 +11,7 @@
 
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "base/unix_addr.h"
 #include "tcp/session/handover.h"
 
 /* Largest number of tries in a record: older daemons refuse a record with more. */
@@ -171,6 +172,17 @@ static bool wire_read_addr(const struct wire_addr *w, struct lb_addr *ret)
 	return w->family == AF_INET && !w->scope && wire_is_zero(w->bytes + 4, w->bytes + 16);
 }
 
+/* The name of a unix socket is its address. Versions without such backends refuse the family. */
+static bool wire_read_backend(const struct wire *w, struct lb_addr *ret)
+{
+	const struct wire_addr *a = &w->backend_addr;
+
+	if (a->family != AF_UNIX)
+		return wire_read_addr(a, ret);
+	return !a->port && !a->scope && wire_is_zero(a->bytes, a->bytes + sizeof(a->bytes)) &&
+	       !lb_unix_addr_parse(w->backend, ret);
+}
+
 /*
  * Whether the flags of both directions can be true. A FIN is passed on after all bytes before it,
  * so a direction that is shut holds no bytes. With both FINs passed on the flow is over, and there
@@ -272,8 +284,7 @@ int lb_handover_decode(const uint8_t *buf, size_t size, struct lb_handover **ret
 		return -ENOMEM;
 	lb_list_init(&h->node);
 	wire_read_record_head(h, &w);
-	if (!wire_read_addr(&w.client, &h->client) ||
-	    !wire_read_addr(&w.backend_addr, &h->backend_addr))
+	if (!wire_read_addr(&w.client, &h->client) || !wire_read_backend(&w, &h->backend_addr))
 		return -EPROTO;
 	if (wire_read_held(h, &w, buf + sizeof(w)))
 		return -ENOMEM;

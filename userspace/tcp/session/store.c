@@ -100,9 +100,9 @@ static void sessions_ask(const struct lb_flow_ref *f, struct lb_flow_snapshot *r
 	if (!s->carrying)
 		return;
 	for (unsigned int i = 0; i < 2; i++) {
-		struct tcp_info info;
+		struct tcp_info info = {0};
 
-		if (lb_graft_socket_info(p->leg[i].watch.fd, &info))
+		if (!p->leg[i].is_unix && lb_graft_socket_info(p->leg[i].watch.fd, &info))
 			return;
 		ret->leg[i].rtt_us = info.tcpi_rtt;
 		ret->leg[i].retransmissions = info.tcpi_total_retrans;

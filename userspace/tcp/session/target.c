@@ -5,6 +5,7 @@
 #include "backend/source/origin.h"
 #include "base/clock.h"
 #include "base/server_addr.h"
+#include "base/unix_addr.h"
 #include "config/portless.h"
 #include "host/networks.h"
 
@@ -60,7 +61,7 @@ static bool target_would_circle(const struct lb_session *s)
 
 bool lb_session_aim(struct lb_session *s)
 {
-	if (lb_addr_port(&s->backend->addr))
+	if (lb_addr_port(&s->backend->addr) || lb_addr_is_unix(&s->backend->addr))
 		return true;
 	s->port = lb_addr_port(s->destination.sa.sa_family ? &s->destination : &s->local);
 	/* A header must not open ports of the servers that the rule does not offer. */

@@ -11,8 +11,10 @@
 #include <sys/socket.h>
 
 #include "base/cleanup.h"
+#include "base/unix_addr.h"
 #include "tcp/sockets/graft/graft.h"
 #include "tcp/sockets/throttle.h"
+#include "tcp/sockets/urgent.h"
 
 /*
  * With `auto` the last reads of a flow decide about its carrier. Sockmap saves a small message the
@@ -117,6 +119,16 @@ void lb_carrier_keep_off(struct lb_pair *p, enum lb_carrier_id path, enum lb_why
 		p->graft.state = LB_PAIR_GRAFT_OFF;
 	else
 		p->sockmap.off = true;
+}
+
+void lb_carrier_note_backend(struct lb_pair *p, const struct lb_addr *backend)
+{
+	p->leg[LB_LEG_BACKEND].is_unix = lb_addr_is_unix(backend);
+	if (!lb_addr_is_unix(backend))
+		return;
+	lb_urgent_keep(p->leg[LB_LEG_BACKEND].watch.fd);
+	lb_carrier_keep_off(p, LB_CARRIER_GRAFT, LB_WHY_UNIX_SOCKET);
+	lb_carrier_keep_off(p, LB_CARRIER_SOCKMAP, LB_WHY_UNIX_SOCKET);
 }
 
 void lb_carrier_begin(struct lb_pair *p)

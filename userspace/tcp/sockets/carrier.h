@@ -120,6 +120,7 @@ struct lb_leg {
 	uint8_t index;         /* LB_LEG_* */
 	bool readable;         /* may have bytes or an end to read */
 	bool writable;         /* has not refused bytes since the last EPOLLOUT */
+	bool is_unix;          /* it has no TCP_INFO, and its peer's close raises EPOLLHUP */
 	/* A FIN, an error or urgent data came: after a short read there may be more to read. */
 	bool until_empty;
 	bool fin_follows; /* the other peer has closed, so our last bytes may wait for our FIN */
@@ -355,9 +356,11 @@ void lb_carrier_bypass(struct lb_pair *p);
 void lb_carrier_end_bypass(struct lb_pair *p);
 /*
  * Keeps the pair off <path>, which is sockmap or graft, for the reason <why>. Does nothing for
- * LB_WHY_NONE. To be called right after lb_carrier_init().
+ * LB_WHY_NONE. To be called before the pair is carried.
  */
 void lb_carrier_keep_off(struct lb_pair *p, enum lb_carrier_id path, enum lb_why why);
+/* The backend's leg has connected to <backend>. With a unix socket, the pair stays in the daemon. */
+void lb_carrier_note_backend(struct lb_pair *p, const struct lb_addr *backend);
 /* Gives the pair to <carrier> for good, because a leg speaks TLS. Right after lb_carrier_init(). */
 void lb_carrier_fix(struct lb_pair *p, const struct lb_carrier *carrier);
 /* Begins to carry the pair, in relay. leg[].readable and .until_empty tell of earlier events. */

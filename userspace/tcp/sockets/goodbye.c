@@ -61,6 +61,24 @@ static bool goodbye_came_late(const struct lb_pair *p, const struct tcp_info *ba
 	       backend->tcpi_bytes_received > 1 && unheard && unheard <= LB_GOODBYE_MAX;
 }
 
+/*
+ * The same questions for a backend on a unix socket, which has no TCP_INFO. Once it has closed, a
+ * write to it fails at once, so the client's goodbye is not counted as forwarded.
+ */
+static bool goodbye_with_unix(const struct lb_pair *p, const struct tcp_info *client,
+			      bool by_client)
+{
+	uint64_t unheard = client->tcpi_bytes_received - p->leg[LB_LEG_CLIENT].lead_in -
+			   p->dir[LB_LEG_CLIENT].bytes;
+	int64_t lost = (int64_t)(p->dir[LB_LEG_BACKEND].bytes - client->tcpi_bytes_acked);
+
+	if (lost > LB_GOODBYE_MAX || !lb_carrier_holds_nothing(&p->dir[LB_LEG_BACKEND]))
+		return false;
+	if (by_client)
+		return goodbye_has_closed(p, client, true) || p->dir[LB_LEG_BACKEND].eof;
+	return p->error == EPIPE && p->dir[LB_LEG_BACKEND].bytes && unheard <= LB_GOODBYE_MAX;
+}
+
 bool lb_goodbye_was_said(const struct lb_pair *p, enum lb_reason reason)
 {
 	bool by_client = reason == LB_REASON_RESET_BY_CLIENT;
@@ -69,8 +87,11 @@ bool lb_goodbye_was_said(const struct lb_pair *p, enum lb_reason reason)
 
 	if ((!by_client && reason != LB_REASON_RESET_BY_BACKEND) || p->error == ETIMEDOUT ||
 	    p->leg[LB_LEG_CLIENT].tls.ssl || p->leg[LB_LEG_BACKEND].tls.ssl ||
-	    lb_graft_socket_info(p->leg[LB_LEG_CLIENT].watch.fd, &client) ||
-	    lb_graft_socket_info(p->leg[LB_LEG_BACKEND].watch.fd, &backend))
+	    lb_graft_socket_info(p->leg[LB_LEG_CLIENT].watch.fd, &client))
+		return false;
+	if (p->leg[LB_LEG_BACKEND].is_unix)
+		return goodbye_with_unix(p, &client, by_client);
+	if (lb_graft_socket_info(p->leg[LB_LEG_BACKEND].watch.fd, &backend))
 		return false;
 	/* Either number may include a FIN. */
 	lost = (int64_t)(backend.tcpi_bytes_received - client.tcpi_bytes_acked);

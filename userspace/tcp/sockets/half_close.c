@@ -34,7 +34,12 @@ static uint64_t half_acknowledged_ns(const struct lb_pair *p, unsigned int i)
 	int fd = p->leg[i].watch.fd, unacked;
 	struct tcp_info info;
 
-	if (ioctl(fd, SIOCOUTQ, &unacked) || unacked || lb_graft_socket_info(fd, &info))
+	if (ioctl(fd, SIOCOUTQ, &unacked) || unacked)
+		return 0;
+	/* A unix socket does not tell when its peer has read. */
+	if (p->leg[i].is_unix)
+		return 1;
+	if (lb_graft_socket_info(fd, &info))
 		return 0;
 	ago = info.tcpi_last_ack_recv * NS_PER_MS;
 	return ago < now ? now - ago : 1;

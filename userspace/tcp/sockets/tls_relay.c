@@ -272,7 +272,7 @@ static size_t tls_portion(struct lb_pair *p, unsigned int d, size_t room)
 
 	if ((!p->dir[d].full_reads && !slow) || sink->tls.ktls)
 		return MIN(LB_PUMP_READ_BYTES, room);
-	if (!tls_is_fast(p, d, now_ms)) {
+	if (!tls_is_fast(p, d, now_ms) && !sink->is_unix) {
 		size_t part = lb_leg_write_window(sink) / WINDOW_PARTS;
 
 		bytes = MIN(bytes, part);
@@ -414,7 +414,8 @@ static void tls_note_events(struct lb_pair *p, unsigned int leg, uint32_t events
 	if (events & EPOLLOUT || (events & EPOLLIN && p->leg[leg].tls.ssl))
 		p->leg[leg].writable = true;
 	/* EPOLLHUP comes without EPOLLERR when a write has received the error. */
-	if (events & EPOLLERR || (events & EPOLLHUP && !p->dir[leg ^ 1].shut))
+	if (events & EPOLLERR ||
+	    (events & EPOLLHUP && !p->dir[leg ^ 1].shut && !p->leg[leg].is_unix))
 		tls_lose_leg(p, leg);
 }
 

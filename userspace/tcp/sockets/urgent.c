@@ -2,6 +2,7 @@
 /* See urgent.h. This code must never take a byte out of the source that the sink has not taken. */
 #include "tcp/sockets/urgent.h"
 
+#include <errno.h>
 #include <linux/sockios.h>
 #include <sys/ioctl.h>
 #include <sys/socket.h>
@@ -38,6 +39,9 @@ ssize_t lb_urgent_move(int source, int sink, bool *refused)
 	lb_urgent_keep(source);
 	n = recv(source, &byte, 1, MSG_PEEK);
 	*refused = n == 1 && send(sink, &byte, 1, MSG_OOB | MSG_NOSIGNAL) != 1;
+	/* Unix sockets have urgent data only with CONFIG_AF_UNIX_OOB. */
+	if (*refused && errno == EOPNOTSUPP)
+		*refused = send(sink, &byte, 1, MSG_NOSIGNAL) != 1;
 	if (n == 1 && !*refused)
 		(void)recv(source, &byte, 1, 0);
 	return n;
