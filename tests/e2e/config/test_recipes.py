@@ -569,18 +569,9 @@ def test_haproxy(page):
     page.load((page.sandbox.tree / "imported.yaml").read_text())
     assert {name_in(fetch(page.connect())) for _ in range(4)} == {"web1", "web2"}
 
-    rule = 'rules: [{name: web, listen: ":80", backends: ["%s"]}]'
-    page.save(rule % "/run/app.sock")
-    code, said = page.sandbox.run("lbctl reload")
-    assert code == 1 and "backends[0]: unix sockets are not supported here" in "\n".join(said), said
-
-    path = page.folder / "app.sock"
-    page.spawn(LB, "socat", f"UNIX-LISTEN:{path},fork", f"TCP:{SERVERS['web3']}:8080")
-    bridge = page.text("Servers on a unix socket", "sh").replace("/run/app.sock", str(path))
-    page.spawn(LB, *shlex.split(bridge))
-    page.wait_said("ss -Hltn", "127.0.0.1:9000")
-    page.wait_said("ss -Hlx", f"LISTEN .* {re.escape(str(path))} ")
-    page.load(rule % "127.0.0.1:9000")
+    page.spawn(LB, "socat", "ABSTRACT-LISTEN:app,fork", f"TCP:{SERVERS['web3']}:8080")
+    page.wait_said("ss -Hlx", "LISTEN .* @app ")
+    page.load(page.text("Servers on a unix socket", "yaml").replace("/run/app.sock", "@app"))
     assert name_in(page.get()) == "web3"
 
 

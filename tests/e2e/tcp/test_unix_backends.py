@@ -2,15 +2,18 @@
 """Backends on unix sockets: bytes and ends, a full backlog, failures, lbctl, and real servers."""
 import contextlib
 import os
+import shutil
 import socket
 import struct
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+import yaml
 
 from lbtest import databases, tls
 from lbtest.backends import Backend
 from lbtest.certs import Authority
+from lbtest.compared import IMPORTER
 from lbtest.daemon import rule
 from lbtest.net import BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import run, wait_until
@@ -239,3 +242,52 @@ def test_postgresql_on_its_socket(net, daemon, home, folder):
         assert run(*net.inside(CLIENT), "psql", "-At", "-h", LB_ADDR[4], "-p", PORT, "-U", "tester",
                    "postgres", "-c", "select repeat('x', 1000000)").stdout == "x" * 1000000 + "\n"
     wait_until(lambda: d.lbctl("ready", "r").returncode, 10, "the check fails")
+
+
+def test_a_check_waits_for_a_full_backlog(net, daemon, listen):
+    server = listen("\0app", backlog=0)
+    with net.call(LB, socket.socket, socket.AF_UNIX) as first:
+        first.connect("\0app")
+        d = daemon(config(["unix:@app"], health_check=CHECK | {"timeout_ms": 100})).start()
+        wait_until(lambda: d.count_log("no connection in 100 ms"), 10, lambda: d.log)
+        accept(server).close()
+    wait_until(lambda: d.count_log("unix:@app.* is up"), 10, lambda: d.log)
+
+
+NGINX = """\
+daemon off; master_process off; pid {home}/nginx.pid; events {{}}
+http {{ access_log off;
+  server {{ listen unix:{home}/web.sock proxy_protocol; return 200 "$proxy_protocol_addr"; }} }}
+"""
+ORIGINALS = {
+    "haproxy.cfg": "global\n chroot {home}\nlisten web\n bind :{port}\n option httpchk\n"
+                   " http-check send ver HTTP/1.1 hdr Host a\n"
+                   " server a /web.sock check inter 5s send-proxy\n",
+    "stream.conf": "server {{ listen {port}; proxy_pass unix:{home}/web.sock;\n"
+                   " proxy_protocol on; }}",
+}
+
+
+@pytest.mark.parametrize("original", [None, *ORIGINALS])
+def test_nginx_on_its_socket_passes_checks_and_learns_the_client(net, daemon, home, original):
+    if not shutil.which("nginx"):
+        pytest.skip("nginx is not installed")
+    (home / "nginx.conf").write_text(NGINX.format(home=home))
+    ours = config([f"unix:{home}/web.sock"], proxy_protocol="v1",
+                  health_check={"protocol": "http", **CHECK})
+    if original:
+        (home / original).write_text(ORIGINALS[original].format(home=home, port=PORT))
+        ours = {**yaml.safe_load(run(IMPORTER, home / original).stdout), "acceleration": "relay"}
+    nginx = net.start(LB, "nginx", ["nginx", "-e", "stderr", "-c", home / "nginx.conf"], home)
+    try:
+        wait_until((home / "nginx.pid").exists, 10, lambda: nginx.stderr)
+        (home / "web.sock").chmod(0o666)
+        d = daemon(ours).start()
+        with connect(net) as client:
+            client.sendall(b"GET / HTTP/1.0\r\n\r\n")
+            assert read_all(client).endswith(CLIENT_ADDR[4].encode())
+        if original != "stream.conf":
+            wait_until(lambda: d.metric("l4lb_backend_health_checks_total"), 10, "a check")
+            assert d.metric("l4lb_backend_health_check_failures_total") == 0, d.log
+    finally:
+        nginx.kill()

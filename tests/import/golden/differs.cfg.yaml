@@ -1,4 +1,4 @@
-# Imported from original, with 21 differences. `man lb-import` says what differs for every file.
+# Imported from original, with 20 differences. `man lb-import` says what differs for every file.
 # original:10: differs: `http-request` has no counterpart and is left out [security]
 # original:2: differs: `maxconnrate` has no counterpart and is left out [other]
 # original:9: differs: `bind`: /run/web.sock is left out: a rule listens only on IP addresses
@@ -24,7 +24,7 @@ rules:
   #   [other]
   # original:17: differs: `server`: `send-proxy` holds for all servers together, so it is that of a
   #   [other]
-  # original:18: differs: `server`: this server is left out: unix sockets are not supported [other]
+  # original:18: note: `server`: the daemon's user must be allowed to write to /run/c.sock
   - name: web
     listen: "0.0.0.0:80"
     backends:
@@ -32,6 +32,7 @@ rules:
       - name: b
         addr: "10.0.0.2:80"
         check: {send_proxy: true, interval_ms: 9s, fast_interval_ms: 9s, timeout_ms: 9s}
+      - {name: c, addr: "unix:/run/c.sock", check: {enabled: false}}
     health_check:
       send_proxy: false
       interval_ms: 1s

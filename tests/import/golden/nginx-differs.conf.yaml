@@ -1,4 +1,4 @@
-# Imported from original, with 13 differences. `man lb-import` says what differs for every file.
+# Imported from original, with 12 differences. `man lb-import` says what differs for every file.
 # original:14: differs: `server`: the rule port-8 is left out: cert: missing; tls needs cert or
 #   certificates [other]
 # original:17: note: left out, because clients do not notice it: zone (line 17)
@@ -18,9 +18,9 @@ rules:
   # original:8: differs: `server`: the weights are rounded, as they may be at most 256 [other]
   # original:9: differs: `server`: `max_fails` and `fail_timeout` hold for all servers together, so
   #   they are those of 10.0.0.1:443 [other]
-  # original:10: differs: `server`: this server is left out: unix sockets are not supported [other]
   # original:12: differs: `proxy_download_rate`: this rate now holds for all connections of a client
   #   together [other]
+  # original:10: note: `server`: the daemon's user must be allowed to write to /run/a.sock
   - name: port-443
     listen: "0.0.0.0:443"
     timeouts: {handshake_ms: 30s}
@@ -31,6 +31,7 @@ rules:
         backends:
           - {addr: "10.0.0.1:443", weight: 256}
           - "10.0.0.2:443"
+          - "unix:/run/a.sock"
         retries: each
         passive_health:
           failures: 1

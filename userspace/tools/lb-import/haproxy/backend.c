@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "tools/lb-import/haproxy/haproxy.h"
+#include "tools/lb-import/unix_socket.h"
 
 /* Without `timeout connect`, Linux gives a connect up after about this time. */
 #define KERNEL_CONNECT_MS (2 * LB_MINUTE)
@@ -29,7 +30,7 @@ static bool backend_address(const struct lb_stmt *server, struct lb_haproxy_addr
 
 static bool backend_is_unix_socket(const struct lb_stmt *server)
 {
-	return lb_word_among(backend_address_word(server), "/*|unix@*|uxst@*|abns@*|abnsz@*");
+	return lb_unix_socket_is_of_haproxy(backend_address_word(server));
 }
 
 /* SRV records have their ports, and a variable may hide one. */
@@ -61,8 +62,12 @@ static const char *backend_target(const struct backend *b, struct lb_haproxy_ser
 	const struct lb_stmt *s = server->s;
 	struct lb_haproxy_address a;
 
-	if (!backend_address(s, &a) || (backend_has_offset(&a) && !b->use->port))
+	if (backend_is_unix_socket(s))
+		return lb_unix_socket_of_haproxy(s, backend_address_word(s));
+	if (!backend_address(s, &a) || (backend_has_offset(&a) && !b->use->port)) {
+		lb_remark_differs(s, "this server is left out: it needs a host and a port");
 		return NULL;
+	}
 	server->by_name = lb_shared_is_name(a.host);
 	if (backend_lacks_port(&a) && lb_node_get(s->job->rule, "accept_proxy_protocol"))
 		lb_remark_differs(s, "this server now gets only ports on which the rule listens, "
@@ -105,12 +110,8 @@ static void backend_add_server(struct backend *b, struct lb_haproxy_server *serv
 	const char *target = backend_target(b, server);
 	bool backup = lb_haproxy_server_option(server, "backup") && !b->use->server;
 
-	if (!target) {
-		lb_remark_differs(s, "this server is left out: %s",
-				  backend_is_unix_socket(s) ? "unix sockets are not supported"
-							    : "it needs a host and a port");
+	if (!target)
 		return;
-	}
 	server->node = lb_shared_backend(b->pool, s, target);
 	if (backend_keeps_name(s, target)) {
 		lb_output_name(server->node, lb_stmt_word(s, 1));

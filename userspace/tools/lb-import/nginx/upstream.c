@@ -4,6 +4,7 @@
 
 #include "base/server_addr.h"
 #include "tools/lb-import/nginx/nginx.h"
+#include "tools/lb-import/unix_socket.h"
 
 #define PARAMETERS  "weight=*|max_conns=*|max_fails=*|fail_timeout=*|backup|down|resolve|service=*"
 #define METHODS     "least_conn|hash|random|least_time|ip_hash"
@@ -18,15 +19,22 @@ struct upstream {
 	uint64_t max_fails, fail_timeout_ms;
 };
 
-static void upstream_add_address(struct upstream *u, const struct lb_stmt *s, const char *address)
+/* False: the server is left out. */
+static bool upstream_add_address(struct upstream *u, const struct lb_stmt *s, const char *address)
 {
 	char host[256] = "";
 	uint16_t port;
 
-	if (lb_server_addr_split(address, host, sizeof(host), &port) || lb_shared_is_name(host))
+	if (!strncasecmp(address, "unix:", strlen("unix:")))
+		address = lb_unix_socket_at(s, address + strlen("unix:"));
+	else if (lb_server_addr_split(address, host, sizeof(host), &port) ||
+		 lb_shared_is_name(host))
 		u->has_names = true;
+	if (!address)
+		return false;
 	lb_shared_backend(u->pool, s, address);
 	u->count++;
+	return true;
 }
 
 /* The last server that works is never ejected, so the limits of such a backup do not matter. */
@@ -65,14 +73,11 @@ static void upstream_add_server(struct upstream *u, const struct lb_stmt *s)
 		   *limit = lb_nginx_parameter(s, "max_conns=");
 	struct lb_node *backend;
 
-	if (lb_word_after(address, "unix:")) {
-		lb_remark_differs(s, "this server is left out: unix sockets are not supported");
-		return;
-	}
 	if (service)
 		address = lb_job_print(s->job, strchr(service, '.') ? "%s.%s" : "_%s._tcp.%s",
 				       service, address);
-	upstream_add_address(u, s, address);
+	if (!upstream_add_address(u, s, address))
+		return;
 	backend = lb_node_get(u->pool, "backends")->last;
 	lb_node_number(backend, "weight", weight ? lb_stmt_number(s, weight) ?: 1 : 1);
 	if (limit && lb_stmt_number(s, limit)) {
@@ -178,7 +183,7 @@ static const char *upstream_address_of(struct lb_job *job, const char *target)
 {
 	const char *colon = strrchr(target, ':');
 
-	if (!colon || lb_word_after(target, "unix:"))
+	if (!colon)
 		return NULL;
 	if (lb_word_among(colon + 1, "$server_port|${server_port}"))
 		target = lb_job_copy(job, target, (size_t)(colon - target));
