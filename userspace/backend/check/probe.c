@@ -8,6 +8,7 @@
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/param.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -523,19 +524,42 @@ static int probe_open_connection(struct lb_probe *p)
 	return err;
 }
 
+static void probe_on_backlog(struct lb_timer *t);
+
+/* A unix socket whose backlog is full gets the time that a repeated SYN would have. */
+static void probe_begin_connect(struct lb_probe *p)
+{
+	uint64_t waited_ms = lb_loop_now_ms(p->loop) - p->start_ms;
+	uint64_t ms = probe_limit_ms(p) - MIN(waited_ms, probe_limit_ms(p));
+	int err = probe_open_connection(p);
+
+	p->error = -err;
+	/* Set this at each start, because the last start may have set another function. */
+	if (err == -EAGAIN && lb_addr_is_unix(&p->addr)) {
+		p->timer.fn = ms ? probe_on_backlog : probe_on_timeout;
+		ms = MIN(ms, lb_unix_pause_ms(waited_ms, waited_ms ^ (uintptr_t)p));
+	} else if (err || p->by_datagram) {
+		p->timer.fn = err ? probe_on_failed : probe_on_ask;
+		ms = 0;
+	} else {
+		p->timer.fn = probe_on_timeout;
+	}
+	lb_timer_start(p->loop, &p->timer, ms);
+}
+
+static void probe_on_backlog(struct lb_timer *t)
+{
+	probe_begin_connect(lb_container_of(t, struct lb_probe, timer));
+}
+
 void lb_probe_start(struct lb_probe *p)
 {
-	int err;
-
 	p->sent = p->header_len = 0;
 	p->connected = p->shaken = p->silent = p->answered = p->broken = false;
 	p->by_datagram = p->config->by_datagram;
 	p->connecting = p->config->connect_timeout_ms && !p->by_datagram;
 	lb_answer_init(&p->answer, p->config);
 	p->answer.wants_tls = p->tls && p->tls_within;
-	err = probe_open_connection(p);
-	p->error = -err;
-	/* Set this at each start, because the last start may have set another function. */
-	p->timer.fn = err ? probe_on_failed : p->by_datagram ? probe_on_ask : probe_on_timeout;
-	lb_timer_start(p->loop, &p->timer, err || p->by_datagram ? 0 : probe_limit_ms(p));
+	p->start_ms = lb_loop_now_ms(p->loop);
+	probe_begin_connect(p);
 }

@@ -72,6 +72,7 @@ struct lb_probe {
 	bool answered; /* the protocol has come to a verdict */
 	bool broken;   /* the connection or its TLS has failed */
 	int error;     /* errno value if the probe could not start, else 0 */
+	uint64_t start_ms;
 };
 
 /* Prepares a probe for its first start. The owner has set its members before. */
