@@ -101,3 +101,13 @@ def test_included_files_add_their_ports(net, daemon, folder):
             "health_ports": [{"listen": f":{PORT}", "paths": ["/a"]}],
             "rules": [nat_rule([addr(0)], acceleration="relay")]}).start()
     assert status(net, PORT, "/a") == status(net, OTHER, "/b") == 200
+
+
+def test_a_daemon_that_shares_its_listeners_leaves_the_probes_to_the_other(net, daemon):
+    config = {"shutdown_delay_ms": 600000, "rules": [nat_rule([addr(0)], acceleration="relay")],
+              "acceleration": "relay", "health_ports": [{"listen": f":{PORT}", "paths": ["/a"]}]}
+    old, _ = (daemon(config, options=["--share-listeners"]).start() for _ in range(2))
+    old.process.signal(signal.SIGTERM)
+    wait_until(lambda: old.count_log("told to stop"), 10, lambda: old.log)
+    old.lbctl("reload")
+    assert {status(net, PORT, "/a") for _ in range(20)} == {200}

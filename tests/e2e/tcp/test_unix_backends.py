@@ -2,8 +2,10 @@
 """Backends on unix sockets: bytes and ends, a full backlog, failures, lbctl, and real servers."""
 import contextlib
 import os
+import select
 import shutil
 import socket
+import ssl
 import struct
 from concurrent.futures import ThreadPoolExecutor
 
@@ -18,6 +20,7 @@ from lbtest.daemon import rule
 from lbtest.net import BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import run, wait_until
 from lbtest.takeover import successor, wait_ended
+from lbtest.versions import releases, with_version
 
 PORT, BACK = 8000, 8001
 TCP = f"{BACKEND_ADDR[4]}:{BACK}"
@@ -226,6 +229,48 @@ def test_a_rule_leaves_nat_for_a_socket_and_its_flows_survive_an_upgrade(net, da
                 flows = {flow["server"]: flow for flow in new.wait_flows(2)}
     assert (flows["unix:@app"]["carrier"], flows["unix:@app"]["why"]) == ("relay", "unix_socket")
     assert flows[TCP]["why"] != "unix_socket"
+
+
+@releases("chunks")
+def test_flows_stay_when_an_older_version_takes_over(net, daemon, listen, release):
+    server = listen("\0app")
+    d = daemon({**config(["unix:@app"], timeouts={"drain_ms": 600000}),
+                "health_ports": [{"listen": ":81", "paths": ["/"]}]}).start()
+    with connect(net) as client, accept(server) as conn:
+        exchange(client, conn)
+        with with_version(successor(d, config([TCP])), release):
+            wait_until(lambda: d.count_log("has taken over"), 10, lambda: d.log)
+            exchange(client, conn)
+            client.close()
+            conn.close()
+            wait_ended(d)
+    assert [flow["reason"] for flow in d.flows()] == ["done"]
+
+
+def test_hashes_limits_and_tls_know_each_socket(net, daemon, home, listen):
+    servers, ca = [listen("\0a"), listen("\0b")], Authority(home)
+    pair, context = ca.issue("localhost"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(pair.cert, pair.key)
+    d = daemon(config(["unix:@a", "unix:@b"], balance="source_hash", backend_connection_limit=1,
+                      backend_tls={"ca": str(ca.cert)},
+                      bandwidth_limit={"backend": {"download_per_sec": "100MB"}})).start()
+    data = os.urandom(1 << 20)
+
+    def served(stack):
+        client = stack.enter_context(connect(net))
+        server, = select.select(servers, [], [], 10)[0]
+        conn = stack.enter_context(context.wrap_socket(accept(server), server_side=True))
+        with ThreadPoolExecutor() as pool, client.makefile("rb") as stream:
+            pool.submit(conn.sendall, data)
+            assert stream.read(len(data)) == data
+        return server
+
+    with contextlib.ExitStack() as stack:
+        own = served(stack)
+        assert served(stack) is not own
+    d.wait_flows(2)
+    with contextlib.ExitStack() as stack:
+        assert served(stack) is own
 
 
 def test_postgresql_on_its_socket(net, daemon, home, folder):
