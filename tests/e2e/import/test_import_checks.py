@@ -16,6 +16,7 @@ from lbtest import databases
 from lbtest.backends import Backend, read_request
 from lbtest.certs import Authority
 from lbtest.compared import IMPORTER, WAIT
+from lbtest.dns import SERVER, Dnsmasq
 from lbtest.net import BACKEND, BACKEND_ADDR, LB
 from lbtest.process import run, wait_until
 
@@ -200,3 +201,21 @@ def test_mariadb_must_let_the_user_in_without_a_password(compare, spawn):
         compare([(passes, f"option mysql-check {user}", 3306) for passes, user in (
             (True, ""), (True, "user tester"), (True, "user tester pre-41"),
             (False, "user secret"), (False, "user locked"), (False, "user unknown"))])
+
+
+def test_keepaliveds_dns_check_asks_over_udp_in_a_service_for_tcp(net, daemon, folder):
+    file = folder / "keepalived.conf"
+    file.write_text("".join(
+        f"virtual_server 127.0.0.2 {port} {{\n protocol TCP\n alpha\n real_server {SERVER} 53 {{\n"
+        f" DNS_CHECK {{\n type A\n name {name}\n }}\n }}\n}}\n"
+        for port, name in ((7001, "known.test"), (7002, "unknown.test"))))
+    config = yaml.safe_load(run(IMPORTER, "--no-defaults", file).stdout)
+    for rule in config["rules"]:
+        del rule["source"]
+    with contextlib.closing(Dnsmasq(net, folder)) as server:
+        server.set(known=["192.0.2.1"])
+        wait_until(lambda: " 1 names" in server.log.read_text(), WAIT, "dnsmasq has the name")
+        with net.nft(LB, "chain c { type filter hook output priority 0; tcp dport 53 drop; }"), \
+                daemon({**config, "acceleration": "relay"}) as d:
+            wait_until(lambda: d.count_log("port-7001: .* is up") and
+                       d.count_log("port-7002: .* is down: `expect_pattern`"), WAIT, "both results")

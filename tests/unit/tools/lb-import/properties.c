@@ -185,6 +185,7 @@ static void any_bytes_of_a_check_arrive_however_they_are_quoted(void **state)
 {
 	for (int file = 0; file < FILES; file++) {
 		unsigned char bytes[24];
+		const struct lb_text *sent;
 		struct imported got;
 
 		add("listen a\n bind :80\n server s 10.1.1.1:80 check\n option tcp-check\n "
@@ -204,9 +205,9 @@ static void any_bytes_of_a_check_arrive_however_they_are_quoted(void **state)
 				add("%s%c", strchr("\"'\\# ", c) ? "\\" : "", c);
 		}
 		got = import_text();
-		assert_int_equal(got.config->rules[0].health_check.send.size, sizeof(bytes));
-		assert_memory_equal(got.config->rules[0].health_check.send.data, bytes,
-				    sizeof(bytes));
+		sent = lb_health_check_send(&got.config->rules[0].health_check);
+		assert_int_equal(sent->size, sizeof(bytes));
+		assert_memory_equal(sent->data, bytes, sizeof(bytes));
 		imported_fini(&got);
 	}
 }
