@@ -120,8 +120,8 @@ static void check_blocks(struct check *c, struct rule_in_file rule)
 		 "tls", "client_auth", "needs client_ca, which is missing"},
 		{backend->enabled && backend->crl && !backend->ca, "backend_tls", "crl",
 		 "needs ca, which is missing"},
-		{backend->enabled && !backend->ignore_verify && !backend->name &&
-			 check_has_service_without_name(r),
+		{backend->enabled && !backend->ignore_verify && backend->verify_name &&
+			 !backend->name && check_has_service_without_name(r),
 		 "backend_tls", "name",
 		 "missing; certificates cannot be verified against an SRV name"},
 		{health->enabled && health->path[0] != '/' && strcmp(health->path, "*") != 0,

@@ -93,8 +93,8 @@ static bool probes_lack_name(const struct lb_rule_config *rule, const struct lb_
 	struct lb_check_target to = lb_config_check_target(rule, b);
 
 	return b->check.enabled && lb_config_is_srv(b->host, b->port) && to.tls &&
-	       to.tls != &rule->backend_tls && !to.tls->ignore_verify && !to.tls_name &&
-	       !b->tls_name && !rule->health_check.host;
+	       to.tls != &rule->backend_tls && !to.tls->ignore_verify && to.tls->verify_name &&
+	       !to.tls_name && !b->tls_name && !rule->health_check.host;
 }
 
 static void probes_check_names(const struct check *c, struct block in)
