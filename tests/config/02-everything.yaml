@@ -48,10 +48,15 @@ rules:
     same_host_bypass: true
     backends_probe_mtu: true
     timeouts: {connect_ms: 1000, idle_ms: 2000, half_closed_ms: 1500, handshake_ms: 3000, max_lifetime_ms: 4000, drain_ms: 5000,
-               upgrade_drain_ms: 2h, keepalive_ms: 60000, user_timeout_ms: 30000}
+               upgrade_drain_ms: 2h, keepalive_ms: 60000, user_timeout_ms: 30000, client_closed_ms: 2500,
+               keepalive_interval_ms: 10s, keepalive_probes: 5}
     retries: 7
     redispatch: false
+    affinity_retries: 2
+    affinity_waits: true
     queue: {max: 50, timeout_ms: 250}
+    rule_queue: {max: 60, timeout_ms: 0}
+    shared_limits: [{name: all, max_connections: 3000}]
     sticky: {enabled: true, ttl_ms: 1h, max_clients: 5000, ipv4_prefix: 24, ipv6_prefix: 56,
              table: all}
     max_connections: 2000
@@ -158,6 +163,8 @@ rules:
         timeouts: {idle_ms: 8h}
         retries: each
         redispatch: false
+        affinity_retries: 1
+        affinity_waits: true
         queue: {max: 5}
         backend_connection_limit: 50
         source: 10.0.2.100

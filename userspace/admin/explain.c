@@ -120,10 +120,8 @@ static json_t *explain_usage(const struct lb_limit_usage *u)
 			 "shared", u->shared);
 }
 
-static json_t *explain_queue(const struct lb_rule *rule, uint32_t waiting)
+static json_t *explain_queue(const struct lb_queue_config *queue, uint32_t waiting)
 {
-	const struct lb_queue_config *queue = &rule->config->queue;
-
 	if (!queue->max)
 		return json_null();
 	return json_pack("{s:I,s:I,s:I}", "waiting", (json_int_t)waiting, "max",
@@ -152,11 +150,12 @@ static void explain_limits(struct question *q, json_t *checks)
 	if (c->rate_limit.enabled)
 		explain_check(q, checks, "rate_limit", a->rate == LB_RATE_LIMIT_TAKEN,
 			      explain_rate(q));
-	if (c->max_connections)
+	if (lb_config_has_rule_limit(c))
 		explain_check(q, checks, "max_connections", lb_limit_has_capacity(&a->of_rule),
 			      explain_merge(q, explain_usage(&a->of_rule),
 					    json_pack("{s:o}", "queue",
-						      explain_queue(q->rule, a->of_rule.waiting))));
+						      explain_queue(lb_config_rule_queue(c),
+								    a->of_rule.waiting))));
 }
 
 static json_t *explain_checks(struct question *q)
@@ -211,7 +210,7 @@ static json_t *explain_destination(struct question *q, const struct lb_rule *rul
 			  p.selected.sticky ? "sticky" : methods[rule->config->balance], "ejected",
 			  p.ejected, "candidates", (json_int_t)p.selected.count, "backends",
 			  explain_backends(q, &p.selected), "queue",
-			  explain_queue(rule, lb_select_waiting(rule->select))));
+			  explain_queue(&rule->config->queue, lb_select_waiting(rule->select))));
 }
 
 /* Returns the rule or SNI route in service that is called <name>, or NULL. */

@@ -133,7 +133,8 @@ static void metrics_queues(const struct view *v)
 	for_each_subject (v, p) {
 		uint32_t waiting = lb_service_queued(p->rule);
 
-		if (p->rule->config->queue.max || metrics_shows(v, waiting))
+		if (p->rule->config->queue.max || lb_config_rule_queue(p->rule->config)->max ||
+		    metrics_shows(v, waiting))
 			lb_metric_sample(v->out, LB_METRIC_QUEUE, waiting, metrics_name(p));
 	}
 }

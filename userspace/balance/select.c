@@ -282,6 +282,11 @@ static bool select_spills(const struct lb_select *sel, uint32_t tier,
 	       sel->table.backups == LB_BACKUPS_ALL && select_finds_full(sel, tier, ask);
 }
 
+static bool select_waits_for_own(const struct lb_select *sel, const struct lb_select_ask *ask)
+{
+	return ask->waits_for_own && sel->table.ops.fallback == LB_BALANCE_BY_CLIENT;
+}
+
 /* Finds a backend when the method's own pick, <first>, may not do. */
 static struct lb_backend *select_search(struct lb_select *sel, struct lb_backend *first,
 					const struct lb_select_ask *ask)
@@ -291,6 +296,8 @@ static struct lb_backend *select_search(struct lb_select *sel, struct lb_backend
 
 	if (first->tier == tier && select_can_take(sel, first, ask))
 		return first;
+	if (first->tier == tier && select_waits_for_own(sel, ask) && select_suits(first, ask))
+		return NULL;
 	b = select_other(sel, tier, ask);
 	if (b || !select_spills(sel, tier, ask))
 		return b;
@@ -441,11 +448,12 @@ static struct lb_waiter *select_next_waiter(struct lb_select *sel)
 		w->backend = select_take(sel, &w->ask);
 		if (w->backend)
 			return w;
-		if (!w->ask.sticky && !w->ask.tried_count && !w->ask.origin && !w->ask.only.id &&
-		    w->ask.backups != LB_SELECT_BACKUPS_ONLY)
-			return NULL;
-		if (w->ask.sticky && lb_select_sticky_backend(sel, &w->ask))
+		if (select_waits_for_own(sel, &w->ask) ||
+		    (w->ask.sticky && lb_select_sticky_backend(sel, &w->ask)))
 			skipped_sticky++;
+		else if (!w->ask.sticky && !w->ask.tried_count && !w->ask.origin &&
+			 !w->ask.only.id && w->ask.backups != LB_SELECT_BACKUPS_ONLY)
+			return NULL;
 		else
 			skipped++;
 		w = lb_select_queue_next(&sel->queue, w);

@@ -83,6 +83,9 @@ struct lb_select_ask {
 	 */
 	const struct lb_origin *origin;
 	bool insists;
+	/* With a method that selects by the client, it waits for its backend while that is full. */
+	bool waits_for_own;
+	bool is_ahead; /* there is no client yet, so this is no probe (enum lb_probation) */
 	bool foresees; /* set by lb_select_foresee(): there is no connection */
 };
 

@@ -267,27 +267,56 @@ struct lb_backend_config {
 
 struct lb_timeouts_config {
 	uint64_t connect_ms;
-	uint64_t idle_ms;        /* 0: idle flows stay open */
-	uint64_t half_closed_ms; /* 0: only idle_ms counts */
+	uint64_t idle_ms;          /* 0: idle flows stay open */
+	uint64_t half_closed_ms;   /* 0: only idle_ms counts */
+	uint64_t client_closed_ms; /* 0: only idle_ms counts */
+	bool has_client_closed_ms;
 	uint64_t handshake_ms;
 	uint64_t max_lifetime_ms; /* 0: no limit */
 	uint64_t drain_ms;
 	bool has_drain_ms; /* lb.yaml has drain_ms: it is then also the deadline of `drain: true` */
-	uint64_t upgrade_drain_ms; /* 0: drain_ms */
-	uint64_t keepalive_ms;     /* 0: off */
-	uint64_t user_timeout_ms;  /* 0: the kernel's default */
+	uint64_t upgrade_drain_ms;      /* 0: drain_ms */
+	uint64_t keepalive_ms;          /* 0: off */
+	uint64_t keepalive_interval_ms; /* 0: see lb_config_keepalive_interval_ms() */
+	uint32_t keepalive_probes;      /* 0: LB_KEEPALIVE_PROBES */
+	uint64_t user_timeout_ms;       /* 0: the kernel's default */
 };
 
-/* TCP gives a peer up after this many unanswered probes, sent a third of the idle time apart. */
+/* By default TCP gives a peer up after this many unanswered probes. */
 #define LB_KEEPALIVE_PROBES 3
+
+static inline uint32_t lb_config_keepalive_probes(const struct lb_timeouts_config *t)
+{
+	return t->keepalive_probes ?: LB_KEEPALIVE_PROBES;
+}
+
+static inline uint64_t lb_config_keepalive_interval_ms(const struct lb_timeouts_config *t)
+{
+	return t->keepalive_interval_ms ?: t->keepalive_ms / LB_KEEPALIVE_PROBES;
+}
+
+/* The idle time limit of a TCP connection; 0: none. A longer `client_closed_ms` prolongs it. */
+static inline uint64_t lb_config_idle_ms(const struct lb_timeouts_config *t, bool client_closed)
+{
+	return client_closed && t->idle_ms && t->client_closed_ms > t->idle_ms ? t->client_closed_ms
+									       : t->idle_ms;
+}
 
 struct lb_connection_limits_config {
 	bool cluster; /* the limits apply to all nodes of the cluster together */
 };
 
 struct lb_queue_config {
-	uint32_t max; /* 0: no queue */
-	uint64_t timeout_ms;
+	uint32_t max;        /* 0: no queue */
+	uint64_t timeout_ms; /* 0: no limit */
+};
+
+#define LB_SHARED_LIMITS_MAX 4u /* of one rule */
+
+/* A limit for the connections of all rules that have its name. */
+struct lb_shared_limit_config {
+	char *name;
+	uint32_t max_connections;
 };
 
 /* What tells one server from another: see backend/identity.h. */
@@ -483,6 +512,8 @@ struct lb_sni_config {
 	struct lb_timeouts_config timeouts;
 	uint32_t retries;
 	bool redispatch;
+	uint32_t affinity_retries;
+	bool affinity_waits;
 	struct lb_queue_config queue;
 	uint32_t backend_connection_limit;
 	struct lb_addr *source;
@@ -535,7 +566,14 @@ struct lb_rule_config {
 	struct lb_timeouts_config timeouts;
 	uint32_t retries; /* further tries after the first one has failed, or LB_RETRIES_EACH */
 	bool redispatch;  /* further tries may go to another backend */
+	uint32_t
+		affinity_retries; /* retries of a sticky or hashed client at its own backend */
+	bool affinity_waits;      /* a hashed client waits for its own backend while that is full */
 	struct lb_queue_config queue;
+	struct lb_queue_config rule_queue; /* see lb_config_rule_queue() */
+	bool has_rule_queue;
+	struct lb_shared_limit_config *shared_limits;
+	size_t shared_limits_count;
 	struct lb_sticky_config sticky;
 	struct lb_connection_limits_config connection_limits;
 	uint32_t max_connections;          /* of the whole rule; 0: no limit */
@@ -586,6 +624,31 @@ struct lb_rule_config {
 static inline bool lb_config_is_udp(const struct lb_rule_config *rule)
 {
 	return rule->protocol == LB_PROTOCOL_UDP;
+}
+
+/* Whether the connections of the whole rule have a limit, its own or a shared one. */
+static inline bool lb_config_has_rule_limit(const struct lb_rule_config *rule)
+{
+	return rule->max_connections || rule->shared_limits_count;
+}
+
+/* The queue of the clients that wait because of such a limit. */
+static inline const struct lb_queue_config *lb_config_rule_queue(const struct lb_rule_config *rule)
+{
+	return rule->has_rule_queue ? &rule->rule_queue : &rule->queue;
+}
+
+/* Whether `affinity_retries` applies to clients of <rule>. */
+static inline bool lb_config_retries_own(const struct lb_rule_config *rule)
+{
+	return rule->affinity_retries && rule->retries && rule->retries != LB_RETRIES_EACH &&
+	       (rule->sticky.enabled || rule->balance == LB_BALANCE_SOURCE_HASH);
+}
+
+/* Whether each client of <rule> goes on to another backend as soon as one has failed it. */
+static inline bool lb_config_moves_at_once(const struct lb_rule_config *rule)
+{
+	return rule->redispatch && !lb_config_retries_own(rule);
 }
 
 /* Whether health checks watch the backend <b> of <rule>. */

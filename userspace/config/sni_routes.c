@@ -23,6 +23,8 @@
 		(to)->timeouts = (from)->timeouts;                                 \
 		(to)->retries = (from)->retries;                                   \
 		(to)->redispatch = (from)->redispatch;                             \
+		(to)->affinity_retries = (from)->affinity_retries;                 \
+		(to)->affinity_waits = (from)->affinity_waits;                     \
 		(to)->queue = (from)->queue;                                       \
 		(to)->backend_connection_limit = (from)->backend_connection_limit; \
 		(to)->source = (from)->source;                                     \
@@ -195,6 +197,9 @@ static int routes_derive(struct lb_rule_config *route, const struct lb_rule_conf
 	route->listen_on_count = route->addresses_count = 0;
 	route->listen_text = NULL;
 	route->max_connections = route->client_connection_limit = 0;
+	route->shared_limits = NULL;
+	route->shared_limits_count = 0;
+	route->has_rule_queue = false;
 	route->rate_limit = (struct lb_rate_limit_config){0};
 	route->bandwidth_limit = (struct lb_bandwidth_limit_config){0};
 	route->name = lb_config_sni_route_title(rule, sni);

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * `max_connections` of a rule: the open connections of all its listeners and SNI routes, on every
- * path. Each connection holds one slot. Clients that find none may wait for one.
+ * path. Each connection holds one slot. Clients that find none may wait for one. With
+ * `shared_limits`, the slot is also one of a limit that several rules have together.
  *
  * Every rule counts its connections, so a limit that a reload adds is exact at once. Without a
  * limit that costs two atomic additions for each connection, and no lock.
@@ -19,12 +20,15 @@
 
 struct lb_rule_limit;
 
-/* <max> is the limit; 0: none. Returns 0 or -ENOMEM. */
-int lb_rule_limit_new(struct lb_rule_limit **ret, uint32_t max);
+/* Makes the limits that <config> has, if any. Returns 0 or -ENOMEM. */
+int lb_rule_limit_new(struct lb_rule_limit **ret, const struct lb_rule_config *config);
 /* No client may wait any more. Does nothing if *l is NULL. */
 void lb_rule_limit_free(struct lb_rule_limit **l);
-/* Changes the limit. Open connections stay, and waiting clients get the slots that are free. */
-void lb_rule_limit_set(struct lb_rule_limit *l, uint32_t max);
+/*
+ * Changes the limits. Open connections stay, and waiting clients get the slots that are free.
+ * Returns 0, or -ENOMEM if a new shared limit does not apply.
+ */
+int lb_rule_limit_set(struct lb_rule_limit *l, const struct lb_rule_config *config);
 /*
  * Shares the limit with the rule <rule> of the other nodes. <limits> is NULL to apply it to this
  * node alone, and must otherwise live until the next call. One thread at a time.

@@ -23,7 +23,8 @@ static struct lb_outcome prospect_refused(enum lb_reason reason)
 static struct lb_outcome prospect_queue(const struct lb_rule *rule, enum lb_reason limit,
 					uint32_t waiting)
 {
-	uint32_t max = rule->config->queue.max;
+	uint32_t max = limit == LB_REASON_RULE_LIMIT ? lb_config_rule_queue(rule->config)->max
+						     : rule->config->queue.max;
 
 	if (waiting < max)
 		return (struct lb_outcome){LB_VERDICT_WAITS, limit};
@@ -104,7 +105,7 @@ static struct lb_outcome prospect_rate(const struct lb_rule *rule, const struct 
 static struct lb_outcome prospect_rule_limit(const struct lb_rule *rule,
 					     struct lb_admission_prospect *p)
 {
-	if (!rule->config->max_connections)
+	if (!lb_config_has_rule_limit(rule->config))
 		return prospect_admitted;
 	p->of_rule = lb_rule_limit_usage(rule->limit);
 	return lb_limit_has_capacity(&p->of_rule)
@@ -180,6 +181,7 @@ void lb_prospect_backends(const struct lb_rule *rule, const struct lb_addr *clie
 	struct lb_origin origin;
 	struct lb_select_ask ask = {
 		.source = lb_select_source_of(client),
+		.waits_for_own = config->affinity_waits,
 		.backups = config->queue.max ? LB_SELECT_BACKUPS_WHEN_DOWN
 					     : LB_SELECT_BACKUPS_WHEN_FULL,
 	};

@@ -46,7 +46,7 @@ int lb_rule_build(struct lb_rule *rule, const struct lb_rule_config *config)
 	if (rule->of)
 		rule->limit = rule->of->limit;
 	else
-		err = lb_rule_limit_new(&rule->limit, config->max_connections);
+		err = lb_rule_limit_new(&rule->limit, config);
 	if (!err && clients)
 		err = lb_client_connection_limit_new(&rule->client_connection_limit, clients);
 	if (!err)
@@ -233,8 +233,8 @@ static void rule_commit_limits(struct lb_service *s, struct lb_rule_change *c)
 {
 	struct lb_rule *rule = c->rule;
 
-	if (!rule->of)
-		lb_rule_limit_set(rule->limit, c->config->max_connections);
+	if (!rule->of && lb_rule_limit_set(rule->limit, c->config))
+		lb_warn("rule %s: out of memory: shared_limits do not apply", c->config->name);
 	if (rule->client_connection_limit)
 		lb_client_connection_limit_set(rule->client_connection_limit,
 					       c->config->client_connection_limit);

@@ -149,7 +149,7 @@ class Values:
             "backends[].name": "other", "sni[].backends[].name": "other",
             "backends[].tls_name": NAME, "sni[].backends[].tls_name": NAME,
             "backends[].source": "10.81.1.1", "sni[].backends[].source": "10.81.1.1",
-            "source": ["10.81.1.1"], "sticky.table": "shared",
+            "source": ["10.81.1.1"], "sticky.table": "shared", "shared_limits[].name": "other",
             "resolve.cluster_domain": "cluster.test", "resolve.server": "127.0.0.1:5353",
             "accept_proxy_protocol": [CLIENT_ADDR[4]],
             "tls.cert": str(both), "tls.key": str(both), "tls.ocsp": str(ca.ocsp(own)),
@@ -197,6 +197,7 @@ class Values:
                              "fall": 99},
             "passive_health": {"enabled": True},
             "sticky": {"enabled": True},
+            "shared_limits": [{"name": "all", "max_connections": 1000}],
         }
         # Nobody answers for the names of services.
         unresolved = {"resolve.required": False, "resolve.timeout_ms": 100,

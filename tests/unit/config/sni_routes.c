@@ -48,6 +48,7 @@ static void check_same_settings(const struct lb_config *a, const struct lb_confi
 
 #define CHECK(keys) "health_check: {" keys "}"
 #define ALL_KEYS                                                                                 \
+	"affinity_retries: 1, affinity_waits: true, "                                            \
 	"resolve: {family: ipv6}, balance: first, sticky: {ttl_ms: 5}, timeouts: {idle_ms: 5}, " \
 	"retries: each, redispatch: false, queue: {max: 5}, backend_connection_limit: 5, "       \
 	"source: [client, 10.0.0.9], proxy_protocol: v2, health_check: {rise: 5}, "              \

@@ -23,7 +23,8 @@ static int begin(void **state)
 	rule = (struct lb_rule){.select = fx.select};
 	assert_int_equal(lb_sticky_new(&rule.sticky, LB_HASH_BY_ADDR), 0);
 	lb_sticky_configure(rule.sticky, &config, 0);
-	return lb_addr_parse("192.0.2.9:4000", &client) || lb_rule_limit_new(&rule.limit, 1) ||
+	return lb_addr_parse("192.0.2.9:4000", &client) ||
+	       lb_rule_limit_new(&rule.limit, &(struct lb_rule_config){.max_connections = 1}) ||
 	       lb_client_connection_limit_new(&rule.client_connection_limit, 1);
 }
 

@@ -15,6 +15,8 @@
 #define THREADS 3
 #define ROUNDS  100000
 
+#define OWN(max) (&(struct lb_rule_config){.max_connections = (max)})
+
 static struct lb_nat_rule entry;
 static uint32_t of_program, open_now, exceeded;
 
@@ -33,12 +35,12 @@ static void connections_before_a_limit_count(void **state)
 {
 	LB_AUTO(lb_rule_limit_free) struct lb_rule_limit *l = NULL;
 
-	assert_int_equal(lb_rule_limit_new(&l, 0), 0);
+	assert_int_equal(lb_rule_limit_new(&l, OWN(0)), 0);
 	lb_rule_limit_set_nat(l, &nat);
 	assert_true(lb_rule_limit_take(l));
 	lb_rule_limit_adopt(l);
 	of_program = 1;
-	lb_rule_limit_set(l, LIMIT);
+	assert_int_equal(lb_rule_limit_set(l, OWN(LIMIT)), 0);
 	assert_int_equal(entry.limit, LIMIT);
 	assert_false(lb_rule_limit_take(l));
 	assert_int_equal(entry.used, 2);
@@ -54,7 +56,7 @@ static void waiting_clients_come_first(void **state)
 	struct lb_waiter w[3];
 
 	lb_wakeup_queue_init(&wakeups, ignore);
-	assert_int_equal(lb_rule_limit_new(&l, 1), 0);
+	assert_int_equal(lb_rule_limit_new(&l, OWN(1)), 0);
 	lb_rule_limit_set_nat(l, &nat);
 	of_program = 1;
 	for (unsigned int i = 0; i < 3; i++) {
@@ -95,7 +97,7 @@ static void workers_and_the_program_never_share_the_last_slot(void **state)
 	LB_AUTO(lb_rule_limit_free) struct lb_rule_limit *l = NULL;
 	pthread_t threads[THREADS];
 
-	assert_int_equal(lb_rule_limit_new(&l, 1), 0);
+	assert_int_equal(lb_rule_limit_new(&l, OWN(1)), 0);
 	lb_rule_limit_set_nat(l, &nat);
 	for (int i = 0; i < THREADS; i++)
 		assert_int_equal(pthread_create(&threads[i], NULL, run_worker, l), 0);

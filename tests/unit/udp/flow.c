@@ -43,7 +43,7 @@ static int begin(void **state)
 	setup(NULL, BACKENDS, LB_BALANCE_WEIGHTED_ROUND_ROBIN);
 	rule = (struct lb_rule){.config = &config, .id = 1, .pool = &fx.pool, .select = fx.select};
 	if (lb_udp_table_format(&table, ENTRIES) || lb_loop_new(&account.loop) ||
-	    lb_rule_limit_new(&rule.limit, 0))
+	    lb_rule_limit_new(&rule.limit, &(struct lb_rule_config){.max_connections = 0}))
 		return -1;
 	return lb_udp_new(&udp, &(struct lb_udp_opts){.account = &account,
 						      .table = table,

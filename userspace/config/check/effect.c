@@ -243,9 +243,19 @@ static void effect_check_limits(const struct check *c)
 {
 	bool limited = effect_has_backend_limit(c->config);
 
-	if (c->config->queue.max && !limited && !c->config->max_connections)
+	if (c->config->queue.max && !limited && !lb_config_has_rule_limit(c->config))
 		effect_warn_given(c, "queue", "max",
 				  "does nothing" WITHOUT_LIMIT " or of the rule");
+	if (c->config->rule_queue.max && !lb_config_has_rule_limit(c->config))
+		effect_warn_given(c, "rule_queue", "max",
+				  "does nothing without max_connections or shared_limits");
+	if (c->config->affinity_waits && c->config->balance != LB_BALANCE_SOURCE_HASH)
+		effect_warn_given(c, NULL, "affinity_waits",
+				  "does nothing without balance: source_hash");
+	if (c->config->affinity_retries && !lb_config_retries_own(c->config))
+		effect_warn_given(c, NULL, "affinity_retries",
+				  "does nothing without a number of retries, and sticky or "
+				  "balance: source_hash");
 	if (c->config->balance == LB_BALANCE_FIRST &&
 	    (!limited || effect_hides_backends(c->config)))
 		effect_warn_given(c, NULL, "balance",
@@ -261,6 +271,9 @@ static void effect_check_halves(const struct check *c)
 		effect_warn_given(c, "queue", "timeout_ms",
 				  "does nothing without max, the number of clients that may wait; "
 				  "add max: 1000, for example");
+	if (!lb_config_is_udp(c->config) && !lb_yaml_get(lb_yaml_get(c->node, "rule_queue"), "max"))
+		effect_warn_given(c, "rule_queue", "timeout_ms",
+				  "does nothing without max, the number of clients that may wait");
 	if (rate->enabled && rate->rule_burst && !rate->rule_connections_per_second)
 		effect_warn_given(c, "rate_limit", "rule_burst",
 				  "does nothing without rule_connections_per_second");

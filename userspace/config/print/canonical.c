@@ -79,13 +79,18 @@ static bool print_is_idle_for_udp(const struct lb_schema_key *key, const void *b
 }
 
 /*
- * A route with settings shows all of them, except a `hash_by` that neither it nor its rule uses.
- * Nodes compare a hash of this text, also with versions that lack the key.
+ * A route with settings shows all of them, except later keys that neither it nor its rule uses.
+ * Nodes compare a hash of this text, also with versions that lack these keys.
  */
 static bool print_is_idle_in_route(const struct printer *p, const struct lb_schema_key *key,
 				   const void *base)
 {
-	return p->rule && p->rule->hash_by == LB_HASH_BY_ADDR && !strcmp(key->name, "hash_by") &&
+	const struct lb_rule_config *rule = p->rule;
+
+	return rule &&
+	       ((rule->hash_by == LB_HASH_BY_ADDR && !strcmp(key->name, "hash_by")) ||
+		(!rule->affinity_retries && !strcmp(key->name, "affinity_retries")) ||
+		(!rule->affinity_waits && !strcmp(key->name, "affinity_waits"))) &&
 	       lb_schema_is_default(key, base);
 }
 

@@ -208,6 +208,11 @@ static const struct lb_schema_key timeouts_keys[] = {
 	 HARMLESS,
 	 .help = "Idle time limit once the backend has closed its side and the client has not. 0 "
 		 "means that only `idle_ms` applies."},
+	{"client_closed_ms", MS(lb_timeouts_config, client_closed_ms), RANGE(0, 365 * DAY),
+	 .def = "0", RARE, GIVEN(lb_timeouts_config, has_client_closed_ms), EVERY_PATH,
+	 TCP_ONLY("UDP has no close; idle_ms or udp.answers ends a flow"), HARMLESS,
+	 .help = "Idle time limit once the client has closed its side and the backend has not. It "
+		 "may be longer than `idle_ms`. 0 means that only `idle_ms` applies."},
 	{"max_lifetime_ms", MS(lb_timeouts_config, max_lifetime_ms), RANGE(0, 365 * DAY),
 	 .def = "0", EVERY_PATH, TCP_UDP,
 	 .help = "A connection is closed at this age, even if it is busy. 0 means no limit."},
@@ -223,9 +228,16 @@ static const struct lb_schema_key timeouts_keys[] = {
 		 "`drain_ms`."},
 	{"keepalive_ms", MS(lb_timeouts_config, keepalive_ms), RANGE(0, 9 * HOUR), .def = "0",
 	 EVERY_PATH, TCP_ONLY("UDP has no probes; idle_ms ends a silent flow"), HARMLESS,
-	 .help = "TCP keepalive: idle time before the first of three probes, which are sent a "
-		 "third of that time apart. The connection fails when none is answered. Rounded up "
-		 "to whole seconds; 0 turns it off."},
+	 .help = "TCP keepalive: idle time before the first probe. The connection fails when no "
+		 "probe is answered. Rounded up to whole seconds; 0 turns it off."},
+	{"keepalive_interval_ms", MS(lb_timeouts_config, keepalive_interval_ms),
+	 RANGE(1000, 9 * HOUR), RARE, .otherwise = "a third of `keepalive_ms`", EVERY_PATH,
+	 TCP_ONLY("UDP has no probes; idle_ms ends a silent flow"), HARMLESS,
+	 .help = "Time between two keepalive probes, rounded up to whole seconds."},
+	{"keepalive_probes", NUMBER(lb_timeouts_config, keepalive_probes), RANGE(1, 127),
+	 .otherwise = "3", RARE, EVERY_PATH,
+	 TCP_ONLY("UDP has no probes; idle_ms ends a silent flow"), HARMLESS,
+	 .help = "Number of unanswered keepalive probes after which a connection fails."},
 	{"user_timeout_ms", MS(lb_timeouts_config, user_timeout_ms), RANGE(0, DAY), .def = "0",
 	 EVERY_PATH, TCP_ONLY("UDP has no acknowledgements; idle_ms ends a silent flow"), HARMLESS,
 	 .help = "A connection fails when its peer has not acknowledged sent data for this time. 0 "
@@ -240,10 +252,21 @@ static const struct lb_schema_key queue_keys[] = {
 	{"max", NUMBER(lb_queue_config, max), RANGE(0, 65535), .def = "0", EVERY_PATH,
 	 .help = "Number of clients that may wait at the same time. 0 turns the queue off: clients "
 		 "are refused when the rule or every backend is full."},
-	{"timeout_ms", MS(lb_queue_config, timeout_ms), RANGE(1, HOUR), .def = "10s", EVERY_PATH,
-	 .help = "Longest time that a client waits before it is refused."},
+	{"timeout_ms", MS(lb_queue_config, timeout_ms), RANGE(0, 365 * DAY), .def = "10s",
+	 EVERY_PATH,
+	 .help = "Longest time that a client waits before it is refused. 0 means no limit."},
 };
-static const struct lb_schema_block queue_block = {KEYS(queue_keys)};
+static const struct lb_schema_block queue_block = {KEYS(queue_keys), .listed_at = "rules[].queue"};
+
+static const struct lb_schema_key shared_limit_keys[] = {
+	{"name", STRING(lb_shared_limit_config, name), RANGE(1, 128), REQUIRED, EVERY_PATH,
+	 .help = "Name of the limit. All rules with this name in `shared_limits` share it."},
+	{"max_connections", NUMBER(lb_shared_limit_config, max_connections), RANGE(1, CONNECTIONS),
+	 REQUIRED, EVERY_PATH,
+	 .help = "Largest number of open connections of these rules together. If they give "
+		 "different numbers, the lowest applies."},
+};
+static const struct lb_schema_block shared_limit_block = {KEYS(shared_limit_keys)};
 
 static const struct lb_schema_key sticky_keys[] = {
 	{SWITCH(lb_sticky_config), EVERY_PATH,
@@ -621,6 +644,8 @@ static const struct lb_schema_key sni_keys[] = {
 	{"retries", NUMBER(lb_sni_config, retries), RANGE(0, 255), .words = retries_words,
 	 INHERITED},
 	{"redispatch", BOOL(lb_sni_config, redispatch), INHERITED},
+	{"affinity_retries", NUMBER(lb_sni_config, affinity_retries), RANGE(0, 255), INHERITED},
+	{"affinity_waits", BOOL(lb_sni_config, affinity_waits), INHERITED},
 	{"queue", BLOCK(lb_sni_config, queue, queue_block), INHERITED},
 	{"backend_connection_limit", NUMBER(lb_sni_config, backend_connection_limit),
 	 RANGE(0, CONNECTIONS), INHERITED},
@@ -707,6 +732,15 @@ static const struct lb_schema_key rule_keys[] = {
 	{"redispatch", BOOL(lb_rule_config, redispatch), .def = "true", EVERY_PATH, TCP_UDP,
 	 .help = "With `true`, a retry may go to another backend. With `false`, all attempts go to "
 		 "the same one."},
+	{"affinity_retries", NUMBER(lb_rule_config, affinity_retries), RANGE(0, 255), .def = "0",
+	 RARE, EVERY_PATH, TCP_ONLY("a datagram cannot wait for its backend; remove the key"),
+	 HARMLESS,
+	 .help = "With `sticky` or `source_hash`: how many of its `retries` a client spends on its "
+		 "own backend before it goes to another one."},
+	{"affinity_waits", BOOL(lb_rule_config, affinity_waits), .def = "false", RARE,
+	 UP_TO(GRAFT, BALANCE), TCP_ONLY("a datagram cannot wait for its backend; remove the key"),
+	 .help = "With `source_hash`: a client whose backend is full waits for it in the `queue`, "
+		 "instead of getting another one."},
 	{"queue", BLOCK(lb_rule_config, queue, queue_block),
 	 TCP_ONLY("datagrams are not held back, and clients repeat them; raise the limits instead"),
 	 HARMLESS,
@@ -714,6 +748,18 @@ static const struct lb_schema_key rule_keys[] = {
 	{"max_connections", NUMBER(lb_rule_config, max_connections), RANGE(0, CONNECTIONS),
 	 .def = "0", EVERY_PATH, TCP_UDP,
 	 .help = "Largest number of open connections of the whole rule. 0 means no limit."},
+	{"shared_limits", .type = LB_SCHEMA_BLOCK, .block = &shared_limit_block,
+	 LIST(lb_rule_config, shared_limits, struct lb_shared_limit_config),
+	 ITEMS(0, LB_SHARED_LIMITS_MAX), RARE, EVERY_PATH,
+	 TCP_ONLY("only connections share a limit; write max_connections"),
+	 .help = "Limits for the open connections of several rules together. See "
+		 "docs/backends.md."},
+	{"rule_queue", BLOCK(lb_rule_config, rule_queue, queue_block), RARE,
+	 GIVEN(lb_rule_config, has_rule_queue), .otherwise = "like `queue`",
+	 TCP_ONLY("datagrams are not held back, and clients repeat them; raise the limits instead"),
+	 HARMLESS,
+	 .help = "Queue for clients while the rule is at its `max_connections` or `shared_limits`. "
+		 "`queue` then applies only to the wait for a backend."},
 	{"backend_connection_limit", NUMBER(lb_rule_config, backend_connection_limit),
 	 RANGE(0, CONNECTIONS), .def = "0", EVERY_PATH, TCP_UDP,
 	 .help = "Largest number of open connections to each backend. 0 means no limit."},

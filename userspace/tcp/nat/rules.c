@@ -61,7 +61,7 @@ struct nat_rule {
 	struct lb_nat_sticky sticky;
 	uint32_t reserves; /* backends that are backups, or ejected */
 	bool queues;       /* the rule has a queue */
-	bool redispatch;   /* its clients may get another backend after a failure */
+	bool redispatch;   /* its clients get another backend at once after a failure */
 	bool repeats;      /* they may try the same backend again */
 	bool has_max;      /* it has `max_connections`, so the program visits all its backends */
 	bool probes_mtu;   /* it has `backends_probe_mtu` */
@@ -541,8 +541,10 @@ static int nat_copy_addresses(struct nat_rule *r, const struct lb_rule_config *c
 
 static void nat_set_tries(struct lb_nat_rule *entry, const struct lb_rule_config *c)
 {
-	entry->tries = c->redispatch ? (uint8_t)MIN(c->retries + 1, UINT8_MAX) : 1;
-	if (c->redispatch)
+	bool moves = lb_config_moves_at_once(c);
+
+	entry->tries = moves ? (uint8_t)MIN(c->retries + 1, UINT8_MAX) : 1;
+	if (moves)
 		__atomic_fetch_and(&entry->flags, (uint8_t)~LB_NAT_RULE_ONE_BACKEND,
 				   __ATOMIC_SEQ_CST);
 	else
@@ -574,10 +576,10 @@ static int nat_follow_rule(struct lb_nat_rules *n, struct lb_rule *rule)
 				       .limit = LB_NAT_LIMIT_MAX_};
 	/* A rule whose backends did not fit into the kernel's tables gets another try. */
 	is_limited = r->limit != LB_NAT_LIMIT_MAX_;
-	r->has_max = c->max_connections;
+	r->has_max = lb_config_has_rule_limit(c);
 	r->probes_mtu = c->backends_probe_mtu;
 	r->queues = c->queue.max;
-	r->redispatch = c->redispatch;
+	r->redispatch = lb_config_moves_at_once(c);
 	r->repeats = c->retries && c->retries != LB_RETRIES_EACH;
 	nat_publish_reserves(r);
 	err = nat_copy_addresses(r, c);

@@ -38,6 +38,8 @@
 #define TRIES_AT_ONCE 32u
 /* Time between two looks of a session that is held back. */
 #define HELD_MS 5u
+/* Stands for a wait without a time limit. */
+#define ENDLESS_MS (365 * 24 * 3600 * 1000ull)
 /* The error for a backend that no address can be used for. No connect(2) of TCP returns it. */
 #define NO_SOURCE EDESTADDRREQ
 
@@ -89,12 +91,15 @@ static void connect_note_error(struct lb_session *s, int error)
 
 /*
  * Whether the sticky client forgets s->backend, which has failed. With `redispatch: false` it keeps
- * one that it had before this connection until that is down, as in HAProxy.
+ * one that it had before this connection until that is down, as in HAProxy. With
+ * `affinity_retries` it does so until these are used up.
  */
 static bool connect_moves_sticky(const struct lb_session *s)
 {
+	bool leaves = s->served_by->config->redispatch && !lb_plan_keeps_own(s);
+
 	return s->sticky &&
-	       (s->served_by->config->redispatch || connect_is_down(s) ||
+	       (leaves || connect_is_down(s) ||
 		lb_sticky_identity(s->sticky->table, s->backend) != s->plan.sticky_before);
 }
 
@@ -208,7 +213,7 @@ static enum lb_step connect_wait_for_room(struct lb_session *s, const struct lb_
 	s->waiting = true;
 	/* A session that has left the queue for a try in vain goes on with the same wait. */
 	if (s->wait_until_ms <= now_ms)
-		s->wait_until_ms = now_ms + queue->timeout_ms;
+		s->wait_until_ms = now_ms + (queue->timeout_ms ?: ENDLESS_MS);
 	connect_start_wait_timer(s);
 	return LB_STEP_WAIT;
 }
@@ -360,9 +365,9 @@ static void connect_note_nat_tries(struct lb_session *s, struct lb_nat *nat,
 	_Static_assert(LB_NAT_TRIES_MAX <= LB_TRIED_FEW, "adding them cannot fail");
 	for (uint32_t i = 0; i < failed->count; i++)
 		(void)lb_plan_note_try(&s->plan, lb_nat_backend(nat, failed->backend[i])->id);
-	if (s->sticky && s->served_by->config->redispatch)
-		lb_select_sticky_failed(s->served_by->select, s->sticky, s->plan.last_tried);
 	s->tries = failed->count;
+	if (s->sticky && s->served_by->config->redispatch && !lb_plan_keeps_own(s))
+		lb_select_sticky_failed(s->served_by->select, s->sticky, s->plan.last_tried);
 	s->try_ns = lb_loop_now_ns(s->env->carrier.loop);
 	s->reason = LB_REASON_CONNECT_FAILED;
 	lb_nat_record_tries(nat, failed, &s->failed_tries);
@@ -396,7 +401,7 @@ static enum lb_step connect_resume(struct lb_session *s, struct lb_nat *nat)
 	if (handed.backend < LB_NAT_BACKENDS_MAX)
 		selected = lb_nat_backend(nat, handed.backend)->id;
 	/* The program has begun a try at that backend. */
-	if (selected && !s->served_by->config->redispatch &&
+	if (selected && !lb_config_moves_at_once(s->served_by->config) &&
 	    (s->nat_unanswered || handed.why == LB_NAT_COUNT_UP_RETRY))
 		s->plan.last_tried = selected;
 	step = connect_try_from(s, selected);

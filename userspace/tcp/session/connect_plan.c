@@ -64,6 +64,7 @@ static struct lb_select_ask plan_ask_of(const struct lb_session *s)
 		.sticky = s->sticky,
 		.origin = s->origin.kind != LB_ORIGIN_UNKNOWN ? &s->origin : NULL,
 		.insists = s->plan.insists,
+		.waits_for_own = s->served_by->config->affinity_waits,
 		.tried = lb_tried_ids(&s->plan.tried),
 		.tried_count = s->plan.tried.count,
 		.backups = plan_can_wait(s) ? LB_SELECT_BACKUPS_WHEN_DOWN
@@ -242,7 +243,7 @@ static struct lb_plan_step plan_last_resort(struct lb_session *s)
 	return b ? plan_connect(b, s->served_by->config->timeouts.connect_ms) : plan_refusal;
 }
 
-/* --- `redispatch: false` ---------------------------------------------------------------------- */
+/* --- `redispatch: false` and `affinity_retries` ----------------------------------------------- */
 
 /* Whether the session has a backend that it may not leave. */
 static bool plan_is_bound(const struct lb_session *s)
@@ -253,7 +254,7 @@ static bool plan_is_bound(const struct lb_session *s)
 /*
  * As in HAProxy, the session stays with a backend that has gone down since its first try, unless
  * that has reset the backend's connections. A drain must be able to end, so it stops the tries of
- * all but sticky clients.
+ * all but sticky clients. With `affinity_retries`, it stays only with a backend that is in service.
  */
 static struct lb_select_ask plan_ask_for_same(const struct lb_session *s)
 {
@@ -265,6 +266,8 @@ static struct lb_select_ask plan_ask_for_same(const struct lb_session *s)
 		.only.leaves_backups = config->on_up == LB_ON_UP_RESET_BACKUPS,
 	};
 
+	if (config->redispatch)
+		return ask;
 	if (config->on_down != LB_ON_DOWN_RESET)
 		ask.only.despite |= LB_BACKEND_DOWN | LB_BACKEND_EJECTED;
 	else if (config->backups != LB_BACKUPS_FIRST && !lb_sticky_joins_all(&config->sticky))
@@ -289,6 +292,24 @@ static struct lb_plan_step plan_retry_same(struct lb_session *s)
 	if (s->sticky && !__atomic_load_n(&s->sticky->backend, __ATOMIC_RELAXED))
 		s->plan.sticky_before = 0;
 	return plan_take(s, plan_ask_for_same(s));
+}
+
+bool lb_plan_keeps_own(const struct lb_session *s)
+{
+	const struct lb_rule_config *config = s->served_by->config;
+
+	return lb_config_retries_own(config) && !s->plan.has_left_own &&
+	       s->tries <= MIN(config->affinity_retries, config->retries) &&
+	       (s->plan.sticky_before || config->balance == LB_BALANCE_SOURCE_HASH);
+}
+
+/* Retries the client's own backend. LB_PLAN_REFUSE: the client goes on to the others. */
+static struct lb_plan_step plan_retry_own(struct lb_session *s)
+{
+	struct lb_plan_step step = lb_plan_keeps_own(s) ? plan_retry_same(s) : plan_refusal;
+
+	s->plan.has_left_own = step.action == LB_PLAN_REFUSE;
+	return step;
 }
 
 /* --- the phases ------------------------------------------------------------------------------- */
@@ -374,6 +395,11 @@ struct lb_plan_step lb_plan_next(struct lb_session *s, uint64_t selected)
 		return plan_continue_pause(s);
 	if (plan_is_bound(s))
 		return plan_retry_same(s);
+	if (p->phase == LB_PLAN_RETRIES && p->last_tried) {
+		step = plan_retry_own(s);
+		if (step.action != LB_PLAN_REFUSE)
+			return step;
+	}
 	if (p->phase == LB_PLAN_RETRIES) {
 		step = plan_retry(s, selected);
 		if (step.action != LB_PLAN_REFUSE)

@@ -14,6 +14,7 @@
  * client. A backend that accepts and then resets can, so it only serves as the last resort.
  *
  * With `redispatch: false`, the phases only find the first backend. All retries go to that one.
+ * With `affinity_retries`, the first retries of a sticky or hashed client do.
  *
  * With `source: client`, a client passes over backends that cannot be reached from its address, and
  * over those without a way back to it. If these are all it has, it insists on one of the latter.
@@ -42,8 +43,10 @@ struct lb_plan {
 	uint32_t ejected_in_row; /* those of the present pause, or of the last resort */
 	enum lb_reason reason;   /* the session's reason before those tries */
 	enum lb_plan_phase phase;
-	bool met_full; /* a backend that the client has not tried was full */
-	bool insists;  /* it accepts backends that it would avoid: lb_select_ask.insists */
+	bool met_full;     /* a backend that the client has not tried was full */
+	bool insists;      /* it accepts backends that it would avoid: lb_select_ask.insists */
+	bool has_left_own; /* `affinity_retries` applies no longer */
+	bool probes;       /* the last try went to a backend on probation */
 };
 
 struct lb_plan_step {
@@ -58,6 +61,8 @@ struct lb_plan_step {
  * LB_PLAN_REFUSE it is the reason of the refusal. For <selected> see lb_select_ask.
  */
 struct lb_plan_step lb_plan_next(struct lb_session *s, uint64_t selected);
+/* Whether `affinity_retries` gives <s> another try at the backend that has just failed it. */
+bool lb_plan_keeps_own(const struct lb_session *s);
 /* Notes a try at the backend with <id>. Returns 0 or -ENOMEM. */
 int lb_plan_note_try(struct lb_plan *p, uint64_t id);
 /*

@@ -21,7 +21,7 @@ struct lb_listener {
 	struct lb_addr addr;
 	int fd; /* the socket until the listener is started; then -1 */
 	/* What was last set at the socket. A reload makes no system call for what stays. */
-	uint64_t keepalive_ms, user_timeout_ms;
+	struct lb_timeouts_config timeouts;
 	uint8_t filter; /* see lb_listeners_visit_rules() */
 	struct lb_acceptor acceptor;
 	struct lb_task release;
@@ -70,8 +70,7 @@ static void listener_set_keepalive(struct lb_listener *l)
 	const struct lb_timeouts_config *timeouts = &l->rule->config->timeouts;
 
 	lb_keepalive_replace(l->acceptor.watch.fd, timeouts);
-	l->keepalive_ms = timeouts->keepalive_ms;
-	l->user_timeout_ms = timeouts->user_timeout_ms;
+	l->timeouts = *timeouts;
 }
 
 int lb_listener_start(struct lb_listener **pl, struct lb_flow_env *env, struct lb_list *listeners)
@@ -187,8 +186,7 @@ void lb_listeners_hand(struct lb_list *listeners,
 			continue;
 		}
 		l->rule = l->acceptor.rule = rule;
-		if (l->keepalive_ms != rule->config->timeouts.keepalive_ms ||
-		    l->user_timeout_ms != rule->config->timeouts.user_timeout_ms)
+		if (!lb_keepalive_is_same(&l->timeouts, &rule->config->timeouts))
 			listener_set_keepalive(l);
 	}
 }

@@ -44,7 +44,7 @@
  *            graft.c                                                   backend_down, primary_up,
  *            bandwidth_limit.c applies the rule's bandwidth limits     tls_failed, half_closed,
  *            tls_relay.c       relays TLS, always in userspace         tls_truncated,
- *            half_close.c      ends flows that only the backend closed backend_tls_failed
+ *            half_close.c      ends flows that only one peer closed    backend_tls_failed
  *   account  account.c         counters, one access-log line
  *
  * A grafted flow leaves its session: tcp/table/table.c handles its end and its account stage.
@@ -234,16 +234,17 @@ static void session_on_pair_end(struct lb_pair *p, enum lb_reason reason, bool c
 
 /*
  * Arms the timer for whichever comes first: idleness counted from <last_ns>, the lifetime, or the
- * end of a connection that the backend has closed.
+ * end of a connection that one peer has closed.
  */
 static void session_arm_carry_timer(struct lb_session *s, uint64_t last_ns)
 {
 	const struct lb_timeouts_config *t = &s->served_by->config->timeouts;
 	uint64_t now = lb_loop_now_ms(s->env->carrier.loop);
-	uint64_t due = lb_half_close_due_ms(&s->half_close, &s->pair, t->half_closed_ms);
+	uint64_t due = lb_half_close_due_ms(&s->half_close, &s->pair, t);
+	uint64_t idle_ms = lb_half_close_idle_ms(&s->pair, t);
 
-	if (t->idle_ms && last_ns / 1000000 + t->idle_ms < due)
-		due = last_ns / 1000000 + t->idle_ms;
+	if (idle_ms && last_ns / 1000000 + idle_ms < due)
+		due = last_ns / 1000000 + idle_ms;
 	if (t->max_lifetime_ms && s->connected_ns / 1000000 + t->max_lifetime_ms < due)
 		due = s->connected_ns / 1000000 + t->max_lifetime_ms;
 	if (due != LB_HALF_CLOSE_NEVER)
@@ -330,18 +331,19 @@ static enum lb_step session_carry_timeout(struct lb_session *s)
 	const struct lb_timeouts_config *t = &s->served_by->config->timeouts;
 	uint64_t now_ms = lb_loop_now_ms(s->env->carrier.loop);
 	uint64_t last_ns = s->pair.carrier->last_ns(&s->pair);
+	uint64_t idle_ms = lb_half_close_idle_ms(&s->pair, t);
 
 	if (t->max_lifetime_ms && now_ms >= s->connected_ns / 1000000 + t->max_lifetime_ms) {
 		/* A FIN in mid-stream would look like a regular end. */
 		lb_session_close(s, LB_REASON_MAX_LIFETIME, false);
 		return LB_STEP_WAIT;
 	}
-	if (t->idle_ms && now_ms >= last_ns / 1000000 + t->idle_ms) {
+	if (idle_ms && now_ms >= last_ns / 1000000 + idle_ms) {
 		lb_session_close(s, LB_REASON_IDLE, s->pair.carrier->clean(&s->pair));
 		return LB_STEP_WAIT;
 	}
-	if (lb_half_close_is_over(&s->half_close, &s->pair, t->half_closed_ms)) {
-		/* The client has got the FIN already, the backend gets it now. */
+	if (lb_half_close_is_over(&s->half_close, &s->pair, t)) {
+		/* One peer has got the FIN already, the other gets it now. */
 		lb_session_close(s, LB_REASON_HALF_CLOSED, true);
 		return LB_STEP_WAIT;
 	}

@@ -13,7 +13,7 @@
 
 static enum lb_step slot_wait(struct lb_session *s)
 {
-	const struct lb_queue_config *queue = &s->rule->config->queue;
+	const struct lb_queue_config *queue = lb_config_rule_queue(s->rule->config);
 	struct lb_loop *loop = s->env->carrier.loop;
 	int err;
 
@@ -28,7 +28,10 @@ static enum lb_step slot_wait(struct lb_session *s)
 		return LB_STEP_CLOSE;
 	}
 	s->awaits_slot = true;
-	lb_timer_start(loop, &s->timer, queue->timeout_ms);
+	if (queue->timeout_ms)
+		lb_timer_start(loop, &s->timer, queue->timeout_ms);
+	else
+		lb_timer_stop(loop, &s->timer);
 	return LB_STEP_WAIT;
 }
 

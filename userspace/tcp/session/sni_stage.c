@@ -95,8 +95,7 @@ static void sni_set_keepalive(struct lb_session *s)
 	const struct lb_timeouts_config *shared = &s->rule->config->timeouts;
 	const struct lb_timeouts_config *own = &s->served_by->config->timeouts;
 
-	if (own->keepalive_ms != shared->keepalive_ms ||
-	    own->user_timeout_ms != shared->user_timeout_ms)
+	if (!lb_keepalive_is_same(own, shared))
 		lb_keepalive_replace(s->pair.leg[LB_LEG_CLIENT].watch.fd, own);
 }
 

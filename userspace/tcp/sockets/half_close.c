@@ -14,13 +14,25 @@
 #define NS_PER_MS 1000000ull
 
 /*
- * True while the timeout applies. It does not when the client has closed as well: then only the
- * client's last bytes have to be delivered. It does not in SPLIT (graft.h) either: the pair is
- * about to move to the flow table.
+ * True while only the peer of leg <i> has closed. When both have, only last bytes have to be
+ * delivered. In SPLIT (graft.h), the pair is about to move to the flow table.
  */
-static bool half_is_closed(const struct lb_pair *p)
+static bool half_is_closed(const struct lb_pair *p, unsigned int i)
 {
-	return p->dir[LB_LEG_BACKEND].shut && !p->dir[LB_LEG_CLIENT].eof && p->carrier != &lb_graft;
+	return p->dir[i].shut && !p->dir[i ^ 1].eof && p->carrier != &lb_graft;
+}
+
+/* The timeout that applies now; 0: none does. */
+static uint64_t half_limit_ms(const struct lb_pair *p, const struct lb_timeouts_config *t)
+{
+	if (half_is_closed(p, LB_LEG_BACKEND))
+		return t->half_closed_ms;
+	return half_is_closed(p, LB_LEG_CLIENT) ? t->client_closed_ms : 0;
+}
+
+uint64_t lb_half_close_idle_ms(const struct lb_pair *p, const struct lb_timeouts_config *t)
+{
+	return lb_config_idle_ms(t, p->dir[LB_LEG_CLIENT].shut);
 }
 
 /*
@@ -64,22 +76,24 @@ static uint64_t half_rest_ns(const struct lb_pair *p, uint64_t last_ns)
 }
 
 uint64_t lb_half_close_due_ms(const struct lb_half_close *h, const struct lb_pair *p,
-			      uint64_t limit_ms)
+			      const struct lb_timeouts_config *t)
 {
 	uint64_t now_ns = lb_loop_now_ns(p->env->loop), since_ns = now_ns;
+	uint64_t limit_ms = half_limit_ms(p, t);
 
-	if (!limit_ms || !half_is_closed(p))
+	if (!limit_ms)
 		return LB_HALF_CLOSE_NEVER;
 	if (h->rest_ns && h->last_ns == p->carrier->last_ns(p))
 		since_ns = h->rest_ns;
 	return since_ns / NS_PER_MS + limit_ms;
 }
 
-bool lb_half_close_is_over(struct lb_half_close *h, const struct lb_pair *p, uint64_t limit_ms)
+bool lb_half_close_is_over(struct lb_half_close *h, const struct lb_pair *p,
+			   const struct lb_timeouts_config *t)
 {
-	uint64_t last_ns = p->carrier->last_ns(p);
+	uint64_t last_ns = p->carrier->last_ns(p), limit_ms = half_limit_ms(p, t);
 
-	if (!limit_ms || !half_is_closed(p))
+	if (!limit_ms)
 		return false;
 	if (!h->rest_ns || h->last_ns != last_ns)
 		*h = (struct lb_half_close){half_rest_ns(p, last_ns), last_ns};

@@ -24,11 +24,20 @@ void lb_keepalive_set(int fd, const struct lb_timeouts_config *timeouts)
 		keepalive_set(fd, IPPROTO_TCP, TCP_KEEPIDLE,
 			      keepalive_seconds(timeouts->keepalive_ms));
 		keepalive_set(fd, IPPROTO_TCP, TCP_KEEPINTVL,
-			      keepalive_seconds(timeouts->keepalive_ms / LB_KEEPALIVE_PROBES));
-		keepalive_set(fd, IPPROTO_TCP, TCP_KEEPCNT, LB_KEEPALIVE_PROBES);
+			      keepalive_seconds(lb_config_keepalive_interval_ms(timeouts)));
+		keepalive_set(fd, IPPROTO_TCP, TCP_KEEPCNT,
+			      (int)lb_config_keepalive_probes(timeouts));
 	}
 	if (timeouts->user_timeout_ms)
 		keepalive_set(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, (int)timeouts->user_timeout_ms);
+}
+
+bool lb_keepalive_is_same(const struct lb_timeouts_config *a, const struct lb_timeouts_config *b)
+{
+	return a->keepalive_ms == b->keepalive_ms &&
+	       a->keepalive_interval_ms == b->keepalive_interval_ms &&
+	       a->keepalive_probes == b->keepalive_probes &&
+	       a->user_timeout_ms == b->user_timeout_ms;
 }
 
 void lb_keepalive_replace(int fd, const struct lb_timeouts_config *timeouts)

@@ -19,5 +19,7 @@ void lb_keepalive_set(int fd, const struct lb_timeouts_config *timeouts);
  * daemon or of systemd. A timeout of 0 switches its option off.
  */
 void lb_keepalive_replace(int fd, const struct lb_timeouts_config *timeouts);
+/* Whether both give a socket the same options. */
+bool lb_keepalive_is_same(const struct lb_timeouts_config *a, const struct lb_timeouts_config *b);
 
 #endif

@@ -421,11 +421,10 @@ bool lb_graft_is_over(const struct lb_graft *g)
 	return lb_graft_both_have(g, LB_GRAFT_FIN) || lb_graft_has_ended(g);
 }
 
-bool lb_graft_is_half_closed(const struct lb_graft *g)
+bool lb_graft_is_half_closed(const struct lb_graft *g, unsigned int leg)
 {
-	return __atomic_load_n(&g->leg[LB_LEG_BACKEND].flags, __ATOMIC_ACQUIRE) &
-		       LB_GRAFT_FIN_ACKED &&
-	       !(__atomic_load_n(&g->leg[LB_LEG_CLIENT].flags, __ATOMIC_ACQUIRE) & LB_GRAFT_FIN) &&
+	return __atomic_load_n(&g->leg[leg].flags, __ATOMIC_ACQUIRE) & LB_GRAFT_FIN_ACKED &&
+	       !(__atomic_load_n(&g->leg[leg ^ 1].flags, __ATOMIC_ACQUIRE) & LB_GRAFT_FIN) &&
 	       !lb_graft_has_ended(g);
 }
 

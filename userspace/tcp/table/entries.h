@@ -157,8 +157,8 @@ int lb_graft_echo_peer_in_full(const struct lb_graft *g, unsigned int leg);
  * be missing: relay would have ended the flow at this point.
  */
 bool lb_graft_is_over(const struct lb_graft *g);
-/* True when the backend has closed, and the client has acknowledged that and has not closed. */
-bool lb_graft_is_half_closed(const struct lb_graft *g);
+/* True when the peer of <leg> has closed, and the other has acknowledged that and has not. */
+bool lb_graft_is_half_closed(const struct lb_graft *g, unsigned int leg);
 /* Time of the last new data of either side; CLOCK_MONOTONIC ns. Any thread. */
 uint64_t lb_graft_last_data_ns(const struct lb_graft *g);
 /* The same for packets of any kind but resets. */

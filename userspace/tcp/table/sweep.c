@@ -183,6 +183,14 @@ static void sweep_close_idle(struct lb_flow_table *ft, uint32_t entry)
 		lb_flow_table_end(ft, entry, LB_REASON_IDLE);
 }
 
+/* The timeout of a flow that only one peer has closed; 0: none applies. */
+static uint64_t sweep_half_closed_ms(const struct lb_graft *g, const struct lb_timeouts_config *t)
+{
+	if (lb_graft_is_half_closed(g, LB_LEG_BACKEND))
+		return t->half_closed_ms;
+	return lb_graft_is_half_closed(g, LB_LEG_CLIENT) ? t->client_closed_ms : 0;
+}
+
 /*
  * Ends a living flow whose lifetime, idle time or half-closed time is over. True when the flow has
  * ended.
@@ -192,13 +200,15 @@ static bool sweep_end_in_time(struct lb_flow_table *ft, uint32_t entry,
 {
 	const struct lb_graft *g = table_entry_of(ft, entry);
 	uint64_t now = table_now_ns(ft), last = lb_graft_last_data_ns(g) + COARSE_LAG_NS;
+	bool client_closed = LB_GRAFT_READ(g->leg[LB_LEG_CLIENT].flags) & LB_GRAFT_FIN;
+	uint64_t idle_ms = lb_config_idle_ms(t, client_closed);
+	uint64_t half_ms = sweep_half_closed_ms(g, t);
 
 	if (t->max_lifetime_ms && now >= g->accept_ns + t->max_lifetime_ms * 1000000)
 		lb_flow_table_end(ft, entry, LB_REASON_MAX_LIFETIME);
-	else if (t->idle_ms && now >= last + t->idle_ms * 1000000)
+	else if (idle_ms && now >= last + idle_ms * 1000000)
 		sweep_close_idle(ft, entry);
-	else if (t->half_closed_ms && now >= last + t->half_closed_ms * 1000000 &&
-		 lb_graft_is_half_closed(g))
+	else if (half_ms && now >= last + half_ms * 1000000)
 		/* The flow goes on while data is on its way or a peer takes none: then it cannot be
 		 * closed. */
 		return !lb_flow_table_close(ft, entry, LB_REASON_HALF_CLOSED);

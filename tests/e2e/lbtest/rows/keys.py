@@ -253,6 +253,40 @@ def queue(s):
     waiting.reason = "queue_timeout"
 
 
+@row(shared_limits=[{"name": "all", "max_connections": 1}], rule_queue={"max": 1, "timeout_ms": 0})
+def shared_limits_and_rule_queue(s):
+    s.path = "busy"  # a rule's first client gets it a part of the limit
+    held = s.hold()
+    waiting = s.connect(asks=False)
+    s.flow_of(waiting)
+    s.expect("reset", reason="queue_full")
+    s.close(held)
+    waiting.ask()
+    assert waiting.got == "A"
+
+
+@row(backends=[A, B], balance="source_hash", retries=3, affinity_retries=1,
+     timeouts={"connect_ms": SOON})
+def affinity_retries(s):
+    s.warm()
+    own, = s.several(1)
+    s.servers[own.got].close()
+    s.path = "retry"
+    client, = s.expect("AB".replace(own.got, ""), syns=range(3, 5))
+    assert s.line_of(client)["tries"] == "3"
+
+
+@row("balance", backends=[A, B], balance="source_hash", affinity_waits=True,
+     backend_connection_limit=1, queue={"max": 1, "timeout_ms": 0})
+def affinity_waits(s):
+    held, = s.several(1, keep=True)
+    waiting = s.connect(asks=False)
+    s.flow_of(waiting)
+    s.close(held)
+    waiting.ask()
+    assert waiting.got == held.got
+
+
 # --- time limits ----------------------------------------------------------------------------------
 
 
@@ -281,6 +315,24 @@ def half_closed_ms(s):
     s.ends(client, "closed", "half_closed")
 
 
+@row(timeouts={"client_closed_ms": SOON})
+def client_closed_ms(s):
+    client = warm_one(s)
+    with s.visits[client.token].conn.dup():  # keeps the backend's side open
+        client.conn.shutdown(1)
+        s.ends(client, "closed", "half_closed")
+
+
+@row(timeouts={"client_closed_ms": "1h", "idle_ms": LATER})
+def client_closed_ms_outlasts_idle_ms(s):
+    client = warm_one(s)
+    with s.visits[client.token].conn.dup():
+        client.conn.shutdown(1)
+        s.ends(s.hold(), "closed", "idle")
+        assert s.flow_of(client)
+    s.ends(client, "closed", "done")
+
+
 @row(timeouts={"drain_ms": SOON, "upgrade_drain_ms": "1h"}, backends=[A])
 def drain_ms(s):
     client = warm_one(s)
@@ -288,7 +340,8 @@ def drain_ms(s):
     s.ends(client, "reset", "drained")
 
 
-@row(timeouts={"keepalive_ms": 1000, "user_timeout_ms": 1000 * PATIENCE})
+@row(timeouts={"keepalive_ms": 1000, "keepalive_interval_ms": 1000, "keepalive_probes": 2,
+               "user_timeout_ms": 1000 * PATIENCE})
 def a_client_vanishes(s):
     client = warm_one(s)
     s.run("ip addr flush dev eth0", CLIENT)

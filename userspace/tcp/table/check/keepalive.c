@@ -231,9 +231,9 @@ static enum lb_graft_life alive_check(const struct lb_graft *g, unsigned int leg
 	if (!t->keepalive_ms || silent_ms < alive_whole_seconds(t->keepalive_ms))
 		return LB_GRAFT_LIVES;
 	if (p->probes &&
-	    now_ms - p->probed_ms < alive_whole_seconds(t->keepalive_ms / LB_KEEPALIVE_PROBES))
+	    now_ms - p->probed_ms < alive_whole_seconds(lb_config_keepalive_interval_ms(t)))
 		return LB_GRAFT_LIVES;
-	if (p->probes >= LB_KEEPALIVE_PROBES)
+	if (p->probes >= lb_config_keepalive_probes(t))
 		return LB_GRAFT_CLIENT_DEAD;
 	return alive_probe(g, leg, p, heard_ms, now_ms);
 }
