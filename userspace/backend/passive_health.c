@@ -66,9 +66,9 @@ static uint64_t passive_time_out(const struct lb_passive *p,
 }
 
 uint64_t lb_passive_eject(struct lb_passive *p, const struct lb_passive_health_config *config,
-			  uint64_t now_ms)
+			  bool never_worked, uint64_t now_ms)
 {
-	if (now_ms >= p->until_ms)
+	if (now_ms >= p->until_ms && !never_worked)
 		p->times = 0;
 	p->times++;
 	p->since_ms = now_ms;

@@ -42,9 +42,12 @@ void lb_passive_fini(struct lb_passive *p);
  */
 bool lb_passive_note(struct lb_passive *p, const struct lb_passive_health_config *config,
 		     uint64_t client, uint64_t now_ms);
-/* Ejects the backend. Returns for how long, in milliseconds. */
+/*
+ * Ejects the backend. Returns for how long, in milliseconds. <never_worked>: it has served no
+ * client since its last ejection, so the row goes on, however long ago that was.
+ */
 uint64_t lb_passive_eject(struct lb_passive *p, const struct lb_passive_health_config *config,
-			  uint64_t now_ms);
+			  bool never_worked, uint64_t now_ms);
 /*
  * Takes over an ejection from another daemon: it ends at <until_ms> and is the <times>th in a row.
  */

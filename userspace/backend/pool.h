@@ -61,6 +61,22 @@ enum lb_backend_out {
 	LB_BACKEND_DISABLED = 1 << 4, /* an operator disabled it; its flows go on */
 };
 
+/*
+ * When the time of an ejection is over, one client probes the backend before the others return.
+ *
+ *              the time is over          a client gets it           the client is served
+ *     ejected -----------------> DUE <----------------------> PROBED --------------------> NONE
+ *        ^                            no result in time         |
+ *        +------------------------------------------------------+ the probe fails
+ *
+ * balance/select takes the step to PROBED, and failover/health all others.
+ */
+enum lb_probation {
+	LB_PROBATION_NONE = 0,
+	LB_PROBATION_DUE,    /* it is selected like the others, but only by the daemon */
+	LB_PROBATION_PROBED, /* it has LB_BACKEND_EJECTED, but the flow that probes it goes on */
+};
+
 /* Counters of a backend. Any worker adds to them, relaxed. All are uint64_t: pool.c sums them. */
 struct lb_backend_counts {
 	uint64_t connections;
@@ -164,6 +180,9 @@ struct lb_backend {
 	/* Data of service/health. <unwatch> frees it with the backend. */
 	void *watch;
 	void (*unwatch)(void *watch);
+	enum lb_probation probation; /* atomic; changes under the lock */
+	/* Tells failover/health of a probe. Under the lock. Returns 0, or -errno if it cannot. */
+	int (*probe_begun)(struct lb_backend *b);
 	uint64_t served_then; /* data of service/backend_set: an earlier lb_backend_served() */
 	uint64_t served_udp;  /* atomic: UDP flows that it has served, see udp/passive.c */
 	uint64_t answered_ns; /* atomic, for UDP: when it last sent a datagram to a client */
@@ -316,6 +335,23 @@ static inline enum lb_failure_kind lb_backend_last_failure(const struct lb_backe
 static inline bool lb_backend_is_spared(const struct lb_backend *b, uint64_t now_ms)
 {
 	return now_ms < __atomic_load_n(&b->spared_until_ms, __ATOMIC_RELAXED);
+}
+
+static inline enum lb_probation lb_backend_probation(const struct lb_backend *b)
+{
+	return __atomic_load_n(&b->probation, __ATOMIC_RELAXED);
+}
+
+static inline void lb_backend_set_probation(struct lb_backend *b, enum lb_probation probation)
+{
+	__atomic_store_n(&b->probation, probation, __ATOMIC_RELAXED);
+}
+
+/* Whether <b> has been ejected, and has not shown yet that it works again. */
+static inline bool lb_backend_is_unproven(const struct lb_backend *b)
+{
+	return __atomic_load_n(&b->out, __ATOMIC_RELAXED) & LB_BACKEND_EJECTED ||
+	       lb_backend_probation(b);
 }
 
 /* Whether nothing but an ejection keeps new flows from <b>. */

@@ -417,11 +417,29 @@ static struct lb_backend *select_take_only(struct lb_select *sel, const struct l
 	return b;
 }
 
+/* Makes the connection that has just got <b> its probe, and keeps all others away. */
+static void select_begin_probe(struct lb_select *sel, struct lb_backend *b)
+{
+	if (b->probe_begun(b))
+		return;
+	lb_backend_set_probation(b, LB_PROBATION_PROBED);
+	__atomic_fetch_or(&b->out, LB_BACKEND_EJECTED, __ATOMIC_RELAXED);
+	lb_causes_follow(b);
+	lb_select_publish(sel, b);
+	select_publish_change(sel);
+}
+
 static struct lb_backend *select_take(struct lb_select *sel, const struct lb_select_ask *ask)
 {
+	struct lb_backend *b;
+
 	if (ask->only.id)
-		return select_take_only(sel, ask);
-	return ask->sticky ? select_take_sticky(sel, ask) : select_take_any(sel, ask);
+		b = select_take_only(sel, ask);
+	else
+		b = ask->sticky ? select_take_sticky(sel, ask) : select_take_any(sel, ask);
+	if (b && lb_backend_probation(b) == LB_PROBATION_DUE && !ask->is_ahead)
+		select_begin_probe(sel, b);
+	return b;
 }
 
 /* After select_take() found nothing: whether a backend may have capacity for <ask> later. */

@@ -139,7 +139,10 @@ int lb_select_mark(struct lb_select *sel, struct lb_backend *b, uint8_t bit, boo
  */
 void lb_select_mark_only(struct lb_select *sel, struct lb_backend *b, uint8_t bit, bool on);
 void lb_select_weigh_only(struct lb_select *sel, struct lb_backend *b, uint32_t weight);
-/* Builds a new table if one of these two has been called since the last. Returns 0 or -errno. */
+/* Like lb_select_mark_only() for LB_BACKEND_EJECTED. It sets the probation in the same step. */
+void lb_select_eject_only(struct lb_select *sel, struct lb_backend *b, bool on,
+			  enum lb_probation probation);
+/* Builds a new table if one of these three has been called since the last. Returns 0 or -errno. */
 int lb_select_rebalance(struct lb_select *sel);
 /*
  * Whether the new table must not wait: a backend has come into service, but the present table has

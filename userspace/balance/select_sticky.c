@@ -34,6 +34,9 @@ static bool select_sticky_is_usable(const struct lb_select *sel, struct lb_backe
 	uint8_t out = __atomic_load_n(&b->out, __ATOMIC_RELAXED) & (uint8_t)~LB_BACKEND_DRAINS;
 	uint64_t now_ms, until_ms;
 
+	/* The further connections of the client that probes a backend belong there too. */
+	if (lb_backend_probation(b) == LB_PROBATION_PROBED && lb_sticky_has_other_flows(c))
+		out &= (uint8_t)~LB_BACKEND_EJECTED;
 	if (!sel->sticky.shared)
 		return !out;
 	now_ms = __atomic_load_n(&c->held_ms, __ATOMIC_RELAXED);

@@ -205,10 +205,9 @@ static void select_outdate(struct lb_select *sel, const struct lb_backend *b)
 		sel->blind = true;
 }
 
-void lb_select_mark_only(struct lb_select *sel, struct lb_backend *b, uint8_t bit, bool on)
+/* The caller holds both locks. */
+static void select_mark(struct lb_select *sel, struct lb_backend *b, uint8_t bit, bool on)
 {
-	pthread_mutex_lock(&sel->changing);
-	select_lock(sel);
 	if (on)
 		__atomic_fetch_or(&b->out, bit, __ATOMIC_RELAXED);
 	else
@@ -218,8 +217,26 @@ void lb_select_mark_only(struct lb_select *sel, struct lb_backend *b, uint8_t bi
 	lb_causes_follow(b);
 	lb_select_publish(sel, b);
 	select_publish_change(sel);
-	select_unlock(sel);
 	select_outdate(sel, b);
+}
+
+void lb_select_mark_only(struct lb_select *sel, struct lb_backend *b, uint8_t bit, bool on)
+{
+	pthread_mutex_lock(&sel->changing);
+	select_lock(sel);
+	select_mark(sel, b, bit, on);
+	select_unlock(sel);
+	pthread_mutex_unlock(&sel->changing);
+}
+
+void lb_select_eject_only(struct lb_select *sel, struct lb_backend *b, bool on,
+			  enum lb_probation probation)
+{
+	pthread_mutex_lock(&sel->changing);
+	select_lock(sel);
+	lb_backend_set_probation(b, probation);
+	select_mark(sel, b, LB_BACKEND_EJECTED, on);
+	select_unlock(sel);
 	pthread_mutex_unlock(&sel->changing);
 }
 

@@ -28,6 +28,8 @@
 #define SLOW_STEP_MS 50u
 /* Interval at which a backend that was ejected is checked for clients that it serves. */
 #define PROOF_MS 1000u
+/* A UDP probe that meets no error for so long has passed. ARP reports a missing host after 3 s. */
+#define UDP_PROBE_MS 4000u
 
 /*
  * A backend that is watched. This lives as long as the backend, because flows may report failures
@@ -48,7 +50,7 @@ struct watched {
 	struct lb_passive passive;
 	/* the configuration that <passive> was made for */
 	struct lb_passive_health_config passive_config;
-	/* runs until the ejection ends, and then until the next check whether clients are served */
+	/* runs until the ejection ends, until a probe's time is over, or until the next proof */
 	struct lb_timer back;
 	bool unproven; /* it was ejected and is back, but connects may fail as before */
 	/* successful connects when the ejection ended; more of them prove that the backend works */
@@ -308,12 +310,18 @@ static void health_log_change(const struct lb_rule *rule, const struct lb_health
 		lb_info("rule %s: backend %s is up; %s", name, backend, s.text);
 }
 
+/* <config> is NULL if a probe has failed. */
 static void health_log_ejected(const struct lb_rule *rule, const struct lb_backend *b, uint64_t ms,
 			       const struct lb_passive_health_config *config)
 {
 	struct standing s = health_log_count(rule);
 	char buf[LB_BACKEND_NAME_MAX];
 
+	if (!config) {
+		lb_warn("rule %s: backend %s is ejected for %.1f s: it still fails; %s",
+			rule->config->name, lb_backend_describe(b, buf), (double)ms / 1000, s.text);
+		return;
+	}
 	lb_warn("rule %s: backend %s is ejected for %.1f s: %s failed in %.1f s; %s",
 		rule->config->name, lb_backend_describe(b, buf), (double)ms / 1000,
 		LB_COUNTED(config->failures, "flow"), (double)config->window_ms / 1000, s.text);
@@ -350,6 +358,12 @@ static void health_cut_down(const struct lb_health_opts *opts, const struct lb_r
 static void health_mark(struct watched *w, uint8_t bit, bool on)
 {
 	lb_select_mark_only(w->rule->select, w->backend, bit, on);
+	lb_rebalance_ask(&w->health->rebalancer, &w->rebalance);
+}
+
+static void health_mark_ejected(struct watched *w, bool on, enum lb_probation probation)
+{
+	lb_select_eject_only(w->rule->select, w->backend, on, probation);
 	lb_rebalance_ask(&w->health->rebalancer, &w->rebalance);
 }
 
@@ -415,7 +429,7 @@ static void health_prevent_failback(const struct lb_rule *rule)
 {
 	const struct lb_sticky_config *config = &rule->config->sticky;
 	const struct lb_addr anybody = {.sa.sa_family = AF_INET};
-	struct lb_select_ask ask = {0};
+	struct lb_select_ask ask = {.is_ahead = true};
 	struct lb_backend *b;
 
 	if (config->ipv4_prefix || config->ipv6_prefix)
@@ -465,12 +479,13 @@ static bool health_may_eject(const struct watched *w)
 	pthread_mutex_lock(&pool->lock);
 	all = pool->count;
 	for (uint32_t i = 0; i < all; i++) {
+		if (pool->backends[i] == w->backend)
+			continue;
 		out += !!(pool->backends[i]->out & LB_BACKEND_EJECTED);
 		eligible += lb_backend_is_eligible(pool->backends[i]);
 	}
 	pthread_mutex_unlock(&pool->lock);
-	return out < lb_passive_most(&w->passive_config, all) &&
-	       eligible > (lb_backend_is_eligible(w->backend) ? 1u : 0u);
+	return out < lb_passive_most(&w->passive_config, all) && eligible;
 }
 
 /*
@@ -498,13 +513,41 @@ static void health_look_for_proof(struct watched *w)
 	lb_health_came_up(w->health, w->rule, w->backend);
 }
 
-static void health_end_ejection(struct watched *w)
+static void health_end_ejection(struct watched *w, enum lb_probation probation)
 {
+	bool was_out = w->passive.out;
+
 	lb_timer_stop(w->health->opts.loop, &w->back);
-	lb_passive_return(&w->passive, &w->passive_config, health_now_ms(w));
+	if (was_out)
+		lb_passive_return(&w->passive, &w->passive_config, health_now_ms(w));
 	__atomic_store_n(&w->backend->spared_until_ms, 0, __ATOMIC_RELAXED);
-	health_mark(w, LB_BACKEND_EJECTED, false);
-	health_log_returned(w->rule, w->backend);
+	health_mark_ejected(w, false, probation);
+	if (was_out)
+		health_log_returned(w->rule, w->backend);
+}
+
+/*
+ * Whether a client has to probe the backend first. The other clients need another backend
+ * meanwhile. Where health checks decide on the one server that gets the clients, a probe would make
+ * two of them serve.
+ */
+static bool health_needs_probe(const struct watched *w)
+{
+	return health_may_eject(w) &&
+	       !(w->check && w->rule->config->on_up == LB_ON_UP_RESET_BACKUPS);
+}
+
+/*
+ * The probe has not failed in its time. A TCP client may still be connecting, or may have left, so
+ * the next one probes too. A UDP server need not answer.
+ */
+static void health_on_probe_timeout(struct watched *w)
+{
+	bool passed = lb_config_is_udp(w->rule->config);
+
+	health_end_ejection(w, passed ? LB_PROBATION_NONE : LB_PROBATION_DUE);
+	if (passed)
+		lb_health_came_up(w->health, w->rule, w->backend);
 }
 
 static void health_on_return(struct lb_timer *t)
@@ -514,12 +557,54 @@ static void health_on_return(struct lb_timer *t)
 
 	if (w->unproven) {
 		health_look_for_proof(w);
-		return;
+	} else if (!w->passive.out) {
+		health_on_probe_timeout(w);
+	} else if (health_needs_probe(w)) {
+		health_end_ejection(w, LB_PROBATION_DUE);
+	} else {
+		held = lb_standby_hold_for_return(w->rule, w->backend);
+		health_end_ejection(w, LB_PROBATION_NONE);
+		health_await_proof(w);
+		lb_select_resume(held);
 	}
-	held = lb_standby_hold_for_return(w->rule, w->backend);
-	health_end_ejection(w);
-	health_await_proof(w);
-	lb_select_resume(held);
+}
+
+static uint64_t health_probe_ms(const struct watched *w)
+{
+	const struct lb_rule_config *config = w->rule->config;
+	bool counts_answers = config->udp.answers && config->udp.answers != LB_ANSWERS_ANY;
+
+	if (!lb_config_is_udp(config))
+		return w->passive_config.eject_ms;
+	/* A question that stays open fails after the idle time. */
+	return UDP_PROBE_MS + (counts_answers ? config->timeouts.idle_ms : 0);
+}
+
+static void health_on_probe(void *arg)
+{
+	struct watched *w = arg;
+	struct lb_backend *held = w->backend;
+	bool probed;
+
+	/* The worker that has posted this may not have finished its step. */
+	pthread_mutex_lock(&held->pool->lock);
+	probed = lb_backend_probation(held) == LB_PROBATION_PROBED;
+	pthread_mutex_unlock(&held->pool->lock);
+	if (probed && !w->away) {
+		health_mark_ejected(w, true, LB_PROBATION_PROBED);
+		lb_timer_start(w->health->opts.loop, &w->back, health_probe_ms(w));
+	}
+	lb_pool_put(&held);
+}
+
+/* lb_backend.probe_begun */
+static int health_post_probe(struct lb_backend *b)
+{
+	struct watched *w = b->watch;
+	int err = lb_loop_post(w->health->opts.loop, health_on_probe, w);
+
+	b->holders += !err;
+	return err;
 }
 
 /* Whether the rule is meant to use one server at a time. An ejection then counts as going down. */
@@ -531,14 +616,15 @@ static bool health_has_one_writer(const struct lb_rule_config *config)
 static void health_eject(struct watched *w, uint64_t now_ms)
 {
 	const struct lb_passive_health_config *config = &w->passive_config;
-	uint64_t ms = lb_passive_eject(&w->passive, config, now_ms);
+	bool probed = lb_backend_probation(w->backend);
+	uint64_t ms = lb_passive_eject(&w->passive, config, probed, now_ms);
 	struct lb_select *held =
 		health_has_one_writer(w->rule->config) ? health_hold_for_cut(w) : NULL;
 
 	w->unproven = false;
-	health_mark(w, LB_BACKEND_EJECTED, true);
+	health_mark_ejected(w, true, LB_PROBATION_NONE);
 	lb_timer_start(w->health->opts.loop, &w->back, ms);
-	health_log_ejected(w->rule, w->backend, ms, config);
+	health_log_ejected(w->rule, w->backend, ms, probed ? NULL : config);
 	if (held)
 		health_cut_down(&w->health->opts, w->rule, w->backend);
 	lb_select_resume(held);
@@ -571,9 +657,9 @@ static void health_on_recovered(void *arg)
 	struct watched *w = arg;
 	struct lb_backend *held = w->backend;
 
-	if (!w->away && w->passive.last && w->passive.out) {
+	if (!w->away && w->passive.last && (w->passive.out || lb_backend_probation(held))) {
 		__atomic_store_n(&held->recovered_ms, health_now_ms(w), __ATOMIC_RELAXED);
-		health_end_ejection(w);
+		health_end_ejection(w, LB_PROBATION_NONE);
 		health_eject_spared(w->rule, health_now_ms(w));
 		lb_health_came_up(w->health, w->rule, w->backend);
 	}
@@ -606,7 +692,7 @@ static struct watched *health_find_relief(const struct watched *failing, uint64_
 
 		works = lb_backend_is_eligible(b) && b->tier == failing->backend->tier &&
 			!lb_backend_is_spared(b, now_ms);
-		if (lb_backend_is_only_ejected(b) && w && !w->away &&
+		if (lb_backend_is_only_ejected(b) && w && !w->away && w->passive.out &&
 		    w->passive.since_ms + w->passive_config.eject_ms <= now_ms &&
 		    (!best || w->passive.since_ms < best->passive.since_ms))
 			best = w;
@@ -623,6 +709,10 @@ static void health_spare(struct watched *w, uint64_t now_ms)
 {
 	struct watched *relief;
 
+	if (lb_backend_probation(w->backend)) {
+		health_end_ejection(w, LB_PROBATION_NONE);
+		health_await_proof(w);
+	}
 	__atomic_store_n(&w->backend->spared_until_ms, now_ms + w->passive_config.window_ms,
 			 __ATOMIC_RELAXED);
 	if (!lb_backend_is_eligible(w->backend) ||
@@ -631,9 +721,28 @@ static void health_spare(struct watched *w, uint64_t now_ms)
 	relief = health_find_relief(w, now_ms);
 	if (!relief)
 		return;
-	health_end_ejection(relief);
+	health_end_ejection(relief, LB_PROBATION_NONE);
 	health_eject_spared(w->rule, now_ms);
 	health_await_proof(relief);
+}
+
+/*
+ * On probation, one failure ejects the backend again, unless its client may have caused it. That
+ * one counts as usual, and the next client probes.
+ */
+static void health_note_failure(struct watched *w, uint64_t client, uint64_t now_ms)
+{
+	bool on_probation = lb_backend_probation(w->backend);
+
+	if (!lb_passive_note(&w->passive, &w->passive_config, client, now_ms) &&
+	    (!on_probation || client)) {
+		if (on_probation)
+			health_end_ejection(w, LB_PROBATION_DUE);
+	} else if (health_may_eject(w)) {
+		health_eject(w, now_ms);
+	} else {
+		health_spare(w, now_ms);
+	}
 }
 
 static void health_on_failures(void *arg)
@@ -646,14 +755,8 @@ static void health_on_failures(void *arg)
 
 	if (!w->away && w->check)
 		lb_health_check_doubt(w->check);
-	for (struct lb_failure *f = all; f && !w->away && w->passive.last; f = f->next) {
-		if (!lb_passive_note(&w->passive, &w->passive_config, f->client, now))
-			continue;
-		if (health_may_eject(w))
-			health_eject(w, now);
-		else
-			health_spare(w, now);
-	}
+	for (struct lb_failure *f = all; f && !w->away && w->passive.last; f = f->next)
+		health_note_failure(w, f->client, now);
 	for (const struct lb_failure *f = all; f && !own; f = f->next)
 		own = !f->client;
 	if (!w->away && own)
@@ -717,8 +820,8 @@ static void health_forget(struct watched *w)
 
 	if (w->passive.out)
 		lb_passive_return(&w->passive, &w->passive_config, health_now_ms(w));
-	if (w->backend->out & LB_BACKEND_EJECTED)
-		health_mark(w, LB_BACKEND_EJECTED, false);
+	if (lb_backend_is_unproven(w->backend))
+		health_mark_ejected(w, false, LB_PROBATION_NONE);
 	__atomic_store_n(&w->backend->found_down, false, __ATOMIC_RELAXED);
 	if (!!(w->backend->out & LB_BACKEND_DOWN) != unknown)
 		health_mark(w, LB_BACKEND_DOWN, unknown);
@@ -779,8 +882,8 @@ static int health_renew_passive(struct watched *w)
 	w->unproven = false;
 	lb_passive_fini(&w->passive);
 	w->passive_config = (struct lb_passive_health_config){0};
-	if (w->backend->out & LB_BACKEND_EJECTED)
-		health_mark(w, LB_BACKEND_EJECTED, false);
+	if (lb_backend_is_unproven(w->backend))
+		health_mark_ejected(w, false, LB_PROBATION_NONE);
 	return is->enabled ? health_init_passive(w) : 0;
 }
 
@@ -852,6 +955,7 @@ int lb_health_watch(struct lb_health_service *h, const struct lb_rule *rule, str
 		if (!w)
 			return -ENOMEM;
 		b->unwatch = health_watched_free;
+		b->probe_begun = health_post_probe;
 		__atomic_store_n(&b->watch, w, __ATOMIC_RELEASE);
 	}
 	return w->away ? health_begin(w) : 0;
@@ -886,6 +990,9 @@ struct lb_health_known lb_health_known(const struct lb_backend *b)
 		known.asked = lb_health_check_known(w->check, &known.up);
 	if (w->passive.out && w->passive.until_ms > now)
 		known.ejected_ms = w->passive.until_ms - now;
+	/* An ejection that ends at once puts the backend on probation in the next daemon. */
+	else if (lb_backend_is_unproven(b))
+		known.ejected_ms = 1;
 	known.ejected_times = w->passive.times;
 	/* Add 1, because 0 means that there is no slow start. */
 	if (w->slow.armed)
@@ -902,7 +1009,7 @@ static void health_restore_passive(struct watched *w, const struct lb_health_kno
 		return;
 	lb_passive_restore(&w->passive, known->ejected_times,
 			   now + (known->ejected_ms < most ? known->ejected_ms : most));
-	health_mark(w, LB_BACKEND_EJECTED, true);
+	health_mark_ejected(w, true, LB_PROBATION_NONE);
 	lb_timer_start(w->health->opts.loop, &w->back, w->passive.until_ms - now);
 }
 

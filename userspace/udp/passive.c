@@ -32,7 +32,7 @@ static void passive_served(struct lb_udp_entry *e, uint64_t ns)
 	e->served = true;
 	__atomic_fetch_add(&e->backend->served_udp, 1, __ATOMIC_RELAXED);
 	/* An answer from before the last failure proves nothing. */
-	if (lb_backend_is_only_ejected(e->backend) &&
+	if ((lb_backend_is_only_ejected(e->backend) || lb_backend_probation(e->backend)) &&
 	    !__atomic_load_n(&e->backend->causes.failed_ns, __ATOMIC_RELAXED))
 		lb_rule_recovered(e->rule, e->backend);
 }

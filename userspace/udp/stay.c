@@ -78,6 +78,9 @@ static enum standing stay_standing(const struct lb_udp_entry *e, enum lb_reason 
 	uint8_t out = __atomic_load_n(&b->out, __ATOMIC_RELAXED) & OUT_OF_SERVICE;
 	bool keeps = e->rule->config->on_down == LB_ON_DOWN_KEEP;
 
+	/* The flows of a backend on probation are its probes. */
+	if (lb_backend_probation(b))
+		out &= (uint8_t)~LB_BACKEND_EJECTED;
 	/* A listener at the flow's port gets its ICMP errors, so only silence shows a failure. */
 	if (!out && (stay_is_left_behind(e) || (e->port && e->port->yielded))) {
 		*reason = LB_REASON_DRAINED;

@@ -10,6 +10,7 @@ from lbtest import backends, clients, graft, lane as lanes
 from lbtest.backends import Backend, wait_status
 from lbtest.daemon import rule
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB_ADDR
+from lbtest.process import wait_until
 
 LISTEN, BACK = 7090, 8090
 EJECT = 3000  # ms
@@ -92,10 +93,13 @@ def test_a_backend_that_resets_its_flows_is_ejected_for_longer_each_time(net, da
     assert ask(net, 20) == {str(BACK): 20}
     wait_status(d, 1, 5, backend=addr(1))
     assert time.monotonic() - begin < EJECT / 1000 + 1.5
-    assert ask(net, 6) == {str(BACK): 3, "": 3}
-    wait_status(d, 0, 5, backend=addr(1))
+    # Now one client at a time probes the backend, until three of them have been reset.
+    for source in CLIENTS[:3]:
+        wait_until(lambda source=source: "" in ask(net, 1, [source]), 5, "a probe")
+    wait_until(lambda: d.count_log(" is ejected for ") == 2, 5, "the second ejection")
     bad.serve = speaks
     wait_status(d, 1, 15, backend=addr(1))
+    wait_until(lambda: ask(net, 8).get(str(BACK + 1), 0) > 1, 5, "the probe has passed")
     assert ask(net, 20) == {str(BACK): 10, str(BACK + 1): 10}
     outs = [line for line in d.log.splitlines() if " is ejected for " in line]
     assert [line.split(" is ejected for ")[1].split(":")[0] for line in outs] == ["3.0 s", "6.0 s"]

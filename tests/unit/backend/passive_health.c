@@ -79,7 +79,7 @@ static void it_stays_out_twice_as_long_each_time_in_a_row(void **state)
 	assert_int_equal(lb_passive_init(&p, &config), 0);
 	for (size_t i = 0; i < sizeof(want) / sizeof(*want); i++) {
 		assert_true(fails(&p, 3, now));
-		assert_int_equal(lb_passive_eject(&p, &config, now), want[i]);
+		assert_int_equal(lb_passive_eject(&p, &config, false, now), want[i]);
 		assert_false(fails(&p, 3, now));
 		now += want[i];
 		lb_passive_return(&p, &config, now);
@@ -92,7 +92,7 @@ static void it_stays_out_twice_as_long_each_time_in_a_row(void **state)
 	 */
 	now += 32000;
 	assert_true(fails(&p, 3, now));
-	assert_int_equal(lb_passive_eject(&p, &config, now), 500);
+	assert_int_equal(lb_passive_eject(&p, &config, false, now), 500);
 	lb_passive_fini(&p);
 }
 
@@ -104,7 +104,7 @@ static void without_backoff_every_ejection_lasts_as_long(void **state)
 	even.backoff = false;
 	assert_int_equal(lb_passive_init(&p, &even), 0);
 	for (uint64_t now = 0; now < 5000; now += 500) {
-		assert_int_equal(lb_passive_eject(&p, &even, now), 500);
+		assert_int_equal(lb_passive_eject(&p, &even, false, now), 500);
 		lb_passive_return(&p, &even, now + 500);
 	}
 	lb_passive_fini(&p);

@@ -46,6 +46,7 @@ struct nat_held {
 	struct lb_backend *backend; /* with a reference; NULL: the backend has no entry */
 	uint32_t index;
 	struct lb_sources *sources; /* what the entry's sources were made from */
+	uint8_t obstacle;           /* of these sources, see lb_nat_lease */
 };
 
 /* A rule on the path. */
@@ -250,15 +251,29 @@ static void nat_find_sources(const struct lb_nat_rules *n, const struct nat_held
 	}
 }
 
-static void nat_set_sources(struct lb_nat *nat, uint32_t index, const struct nat_sources *sources)
+/*
+ * The program selects a backend on probation like any other, but leaves that client to the daemon.
+ * The obstacle is there from the ejection on, so it is in place before the backend returns.
+ */
+static void nat_publish_obstacle(struct lb_nat *nat, const struct nat_held *h)
 {
-	struct lb_nat_backend *entry = lb_nat_backend(nat, index);
-	struct lb_nat_lease *lease = lb_nat_lease(nat, index);
+	uint8_t unproven = lb_backend_is_unproven(h->backend) ? LB_NAT_COUNT_UP_LEASE : 0;
+
+	__atomic_store_n(&lb_nat_lease(nat, h->index)->obstacle, h->obstacle ?: unproven,
+			 __ATOMIC_SEQ_CST);
+}
+
+static void nat_set_sources(struct lb_nat *nat, struct nat_held *h,
+			    const struct nat_sources *sources)
+{
+	struct lb_nat_backend *entry = lb_nat_backend(nat, h->index);
+	struct lb_nat_lease *lease = lb_nat_lease(nat, h->index);
 
 	for (uint32_t i = 0; i < sources->count; i++)
 		nat_set_source(&entry->source[i], &sources->all[i]);
 	__atomic_store_n(&entry->host_bits, sources->host_bits, __ATOMIC_SEQ_CST);
-	__atomic_store_n(&lease->obstacle, (uint8_t)sources->obstacle, __ATOMIC_SEQ_CST);
+	h->obstacle = (uint8_t)sources->obstacle;
+	nat_publish_obstacle(nat, h);
 	__atomic_store_n(&lease->local, sources->local, __ATOMIC_SEQ_CST);
 	__atomic_store_n(&lease->transparent, sources->transparent, __ATOMIC_SEQ_CST);
 	__atomic_store_n(&entry->source_count, sources->count, __ATOMIC_SEQ_CST);
@@ -285,7 +300,7 @@ static void nat_follow_sources(const struct lb_nat_rules *n, struct nat_held *h)
 	h->sources = now;
 	nat_find_sources(n, h, &found);
 	nat_end_lease(lease);
-	nat_set_sources(n->env->nat, h->index, &found);
+	nat_set_sources(n->env->nat, h, &found);
 	/* A worker may have earned the lease with the old sources meanwhile. */
 	nat_end_lease(lease);
 }
@@ -317,6 +332,7 @@ static int nat_hold_backends(struct nat_rule *r, const struct lb_select_view *vi
 		reserves += b->backup || lb_backend_is_only_ejected(b);
 		lb_nat_backend(nat, h->index)->weight = MAX(view->weights[i], 1);
 		nat_follow_sources(r->n, h);
+		nat_publish_obstacle(nat, h);
 	}
 	r->reserves = reserves;
 	nat_publish_reserves(r);
@@ -699,7 +715,7 @@ void lb_nat_rules_leave(struct lb_nat_rules *n)
 /* --- for the thread that follows this host ---------------------------------------------------- */
 
 /* Under the lock: moves <at> on to the next entry, and returns it. NULL: there is none. */
-static const struct nat_held *nat_held_from(const struct lb_nat_rules *n, struct nat_position *at)
+static struct nat_held *nat_held_from(const struct lb_nat_rules *n, struct nat_position *at)
 {
 	for (; at->rule < n->count; at->rule++, at->held = 0)
 		for (; at->held < n->all[at->rule].held_count; at->held++)
@@ -714,7 +730,7 @@ static const struct nat_held *nat_held_from(const struct lb_nat_rules *n, struct
  */
 static bool nat_renew_next(struct lb_nat_rules *n, struct nat_position *at)
 {
-	const struct nat_held *h;
+	struct nat_held *h;
 	struct nat_sources found;
 	struct nat_held copy;
 
@@ -730,7 +746,7 @@ static bool nat_renew_next(struct lb_nat_rules *n, struct nat_position *at)
 	pthread_mutex_lock(&n->lock);
 	h = nat_held_from(n, at);
 	if (h && h->backend == copy.backend && h->sources == copy.sources) {
-		nat_set_sources(n->env->nat, h->index, &found);
+		nat_set_sources(n->env->nat, h, &found);
 		at->held++;
 	} else {
 		at->held = 0; /* the rule has other backends, or another order */

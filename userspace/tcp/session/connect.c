@@ -48,6 +48,7 @@ static void connect_backend_set(struct lb_session *s, struct lb_backend *b)
 {
 	s->backend = b;
 	s->tries++;
+	s->plan.probes = lb_backend_probation(b);
 	s->try_ns = lb_loop_now_ns(s->env->carrier.loop);
 	lb_backend_count_connection(b);
 	if (b->same_host)

@@ -76,7 +76,7 @@ uint64_t lb_plan_round_ms(const struct lb_session *s);
 /* Whether the last try went to a backend that was ejected already. */
 static inline bool lb_plan_took_ejected(const struct lb_plan *p)
 {
-	return p->pause_until_ms || p->phase == LB_PLAN_LAST_RESORT;
+	return p->probes || p->pause_until_ms || p->phase == LB_PLAN_LAST_RESORT;
 }
 
 #endif

@@ -21,11 +21,6 @@ struct lb_recovery {
 	struct lb_session *session;
 };
 
-static bool recovery_is_ejected(const struct lb_backend *b)
-{
-	return __atomic_load_n(&b->out, __ATOMIC_RELAXED) & LB_BACKEND_EJECTED;
-}
-
 static uint64_t recovery_age_ms(const struct lb_session *s)
 {
 	return (lb_loop_now_ns(s->env->carrier.loop) - s->pair.start_ns) / 1000000;
@@ -44,21 +39,22 @@ static bool recovery_is_passed(const struct lb_session *s)
 {
 	bool done = s->closed && s->reason == LB_REASON_DONE;
 	bool served = s->pair.first_ns || (done && s->pair.dir[LB_LEG_CLIENT].bytes);
+	bool lasts = done || (!s->closed && recovery_age_ms(s) >= LASTED_MS);
 
 	switch (lb_backend_last_failure(s->backend)) {
 	case LB_FAILURE_CONNECT:
-		return served || done || (!s->closed && recovery_age_ms(s) >= LASTED_MS);
+		return served || lasts || s->plan.probes;
 	case LB_FAILURE_STALLED:
-		return served && recovery_is_acknowledged(s);
+		return (served || (lasts && s->plan.probes)) && recovery_is_acknowledged(s);
 	default:
-		return served;
+		return served || (lasts && s->plan.probes);
 	}
 }
 
 /* Returns true if there is nothing left to find out. */
 static bool recovery_look(const struct lb_session *s)
 {
-	if (!recovery_is_ejected(s->backend))
+	if (!lb_backend_is_unproven(s->backend))
 		return true;
 	if (!recovery_is_passed(s))
 		return false;

@@ -8,6 +8,9 @@
  *   connect   It is also enough that the flow has lasted for a second, or has ended in order.
  *   stalled   Moreover, the backend has acknowledged all data, and there was some.
  *
+ * A probe (enum lb_probation) has to show less, because the time of the ejection is over. After
+ * failed connects, its connect is enough. Otherwise it is enough that it lasts or ends in order.
+ *
  * The flow stays on relay until then, or until the ejection ends. Other flows cost nothing. The
  * worker's thread only.
  */

@@ -201,7 +201,8 @@ static void stock_prepare(struct lb_udp_pick *p)
 	struct lb_udp *u = p->stock->udp;
 	struct lb_udp_entry *e;
 
-	if (lb_loop_now_ns(u->loop) < u->scarce_until_ns)
+	/* The daemon begins the flow that probes a backend. */
+	if (lb_loop_now_ns(u->loop) < u->scarce_until_ns || lb_backend_is_unproven(p->backend))
 		return;
 	p->lease = stock_find_lease(u, p->backend);
 	if (!p->lease)
@@ -245,7 +246,7 @@ static void stock_renew(struct lb_udp_pick *p)
 
 static bool stock_add_turn(struct lb_udp_stock_handle *s)
 {
-	const struct lb_select_ask ask = {.backups = LB_SELECT_BACKUPS_WHEN_FULL};
+	const struct lb_select_ask ask = {.backups = LB_SELECT_BACKUPS_WHEN_FULL, .is_ahead = true};
 	struct lb_udp_pick *p = stock_pick_at(s, s->mapped->tail);
 	struct lb_backend *b = NULL;
 
