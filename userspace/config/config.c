@@ -18,6 +18,7 @@
 #include "config/hidden.h"
 #include "config/include.h"
 #include "config/listen.h"
+#include "config/listen_names.h"
 #include "config/locations.h"
 #include "config/merge_keys.h"
 #include "config/questions.h"
@@ -95,9 +96,12 @@ static void config_warn_of_stray_blanks(const struct lb_yaml *doc,
 
 /* --- tree -> configuration -------------------------------------------------------------------- */
 
-/* Does what must see the tree as it was written, and then merges `defaults` into the rules. */
+/*
+ * Does what must see the tree as it was written, merges `defaults` into the rules, and looks up the
+ * names in `listen`. Texts that were loaded before keep their addresses.
+ */
 static int config_prepare(struct lb_config *config, struct lb_yaml *doc,
-			  struct lb_config_notices *notices)
+			  const struct lb_config_origin *origin, struct lb_config_notices *notices)
 {
 	int r;
 
@@ -107,9 +111,13 @@ static int config_prepare(struct lb_config *config, struct lb_yaml *doc,
 		return r;
 	lb_config_merge_keys_check(doc, notices);
 	r = lb_config_defaults_apply(doc, notices);
-	if (!r)
-		config_warn_of_stray_blanks(doc, notices);
-	return r;
+	if (r)
+		return r;
+	config_warn_of_stray_blanks(doc, notices);
+	return lb_config_listen_names_replace(
+		&config->listen_names, doc,
+		origin->texts && origin->before ? origin->before->listen_names : NULL, origin->path,
+		notices);
 }
 
 static int config_build(struct lb_config *config, const struct lb_yaml_node *root,
@@ -168,7 +176,7 @@ int lb_config_parse(struct lb_config **ret, const char *data, size_t size,
 		return -ENOMEM;
 	r = lb_config_include_parse(&doc, data, size, notices);
 	if (!r)
-		r = config_prepare(config, doc, notices);
+		r = config_prepare(config, doc, &(struct lb_config_origin){0}, notices);
 	if (!r)
 		r = config_build(config, doc->root, &(struct lb_config_origin){0}, NULL, notices);
 	return config_finish(ret, &config, doc, r, notices);
@@ -198,7 +206,7 @@ int lb_config_load_from(struct lb_config **ret, const struct lb_config_origin *o
 						   origin->before ? &origin->before->inputs : NULL,
 						   notices);
 	if (!r)
-		r = config_prepare(config, doc, notices);
+		r = config_prepare(config, doc, origin, notices);
 	if (!r && origin->edits)
 		r = lb_config_edits_apply(origin->edits, doc, &config->edits);
 	if (!r)
@@ -239,6 +247,7 @@ void lb_config_free(struct lb_config **config)
 	lb_config_edits_fini(&(*config)->edits);
 	lb_config_inputs_fini(&(*config)->inputs);
 	lb_config_inputs_fini(&(*config)->named);
+	free((*config)->listen_names);
 	free((*config)->path);
 	free(*config);
 	*config = NULL;

@@ -24,6 +24,7 @@
 #include "config/rule_config.h"
 
 struct lb_config_hidden;
+struct lb_listen_names;
 struct lb_yaml_node;
 
 /* The hook at which refused clients are dropped, before the daemon sees their packets. */
@@ -107,6 +108,7 @@ struct lb_config {
 	/* Values from the environment that no output may show: see config/hidden.h. */
 	struct lb_config_hidden *hidden;
 	size_t hidden_count;
+	struct lb_listen_names *listen_names; /* NULL: `listen` has no host name */
 	struct lb_rule_config *rules;
 	size_t rules_count;
 	/*
@@ -174,8 +176,8 @@ int lb_config_load_from(struct lb_config **ret, const struct lb_config_origin *o
 			lb_config_extra_check extra_check, struct lb_config_notices *notices);
 
 /*
- * Like lb_config_load() for bytes in memory. It refuses `include`, and takes every environment
- * variable as unset. Pure: any thread, any time.
+ * Like lb_config_load() for bytes in memory. It refuses `include` and host names in `listen`, and
+ * takes every environment variable as unset. Pure: any thread, any time.
  */
 int lb_config_parse(struct lb_config **ret, const char *data, size_t size,
 		    struct lb_config_notices *notices);

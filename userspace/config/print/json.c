@@ -28,7 +28,7 @@ static const char *const patterns[] = {
 	[LB_SCHEMA_BACKEND] = "^((" IPV6 "|[0-9A-Za-z_][0-9A-Za-z._-]*)(:" PORT ")?"
 			      "|[0-9a-z-]+/[0-9a-z-]+:[0-9a-z-]+)$",
 	[LB_SCHEMA_ADDRESS] = "^(" IPV6 "|[0-9.]*):" PORT "$",
-	[LB_SCHEMA_LISTEN] = "^(" IPV6 "|[0-9.]*):" PORT "(-" PORT ")?$",
+	[LB_SCHEMA_LISTEN] = "^(" IPV6 "|[0-9A-Za-z._-]*):" PORT "(-" PORT ")?$",
 	[LB_SCHEMA_HOST] = "^[0-9A-Fa-f:.]+$",
 	[LB_SCHEMA_DNS] = "^(" IPV6 ":" PORT "|[0-9.]+(:" PORT ")?|[0-9A-Fa-f:.]+)$",
 	[LB_SCHEMA_PREFIX] = "^[0-9A-Fa-f:.]+(/[0-9]{1,3})?$",

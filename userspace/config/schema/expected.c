@@ -19,7 +19,7 @@ static const char *const fixed[] = {
 		 "records; or a service, NAMESPACE/NAME:PORT"),
 	[LB_SCHEMA_ADDRESS] = "IPv4:port or [IPv6]:port, with a port from 1 to 65535",
 	[LB_SCHEMA_LISTEN] =
-		("IPv4:port or [IPv6]:port, with a port from 1 to 65535 or a range like "
+		("host:port or [IPv6]:port, with a port from 1 to 65535 or a range like "
 		 "8000-8010"),
 	[LB_SCHEMA_HOST] = "an IP address of one host, without a port",
 	[LB_SCHEMA_DNS] = "an IP address, or IPv4:port or [IPv6]:port",
