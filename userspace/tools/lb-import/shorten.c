@@ -3,10 +3,11 @@
 
 #include <string.h>
 
+#include "tools/lb-import/defaults.h"
 #include "tools/lb-import/output.h"
 
 /* These keys say what a rule or SNI route is, so they stay with it. */
-#define IDENTITY "name|names|alpn|listen|protocol|backends|sni|without_tls|tls|udp"
+#define IDENTITY "name|names|alpn|listen|protocol|backends|sni|routes|without_tls|tls|udp"
 
 /* The value that most of <values> have, if more than half of them and at least two do. */
 static struct lb_node *shorten_majority(const struct lb_array *values)
@@ -39,9 +40,6 @@ static void shorten_share(struct lb_job *job, const struct lb_array *maps, struc
 		for (size_t i = 0; i < maps->count; i++) {
 			struct lb_node *value = lb_node_get(maps->at[i], key->key);
 
-			/* A UDP rule does not inherit `on_down: keep`. */
-			if (!strcmp(key->key, "on_down") && lb_node_get(maps->at[i], "protocol"))
-				break;
 			if (value && (value->kind == LB_NODE_MAP) == (key->kind == LB_NODE_MAP))
 				lb_job_push(job, &values, value);
 		}
@@ -105,13 +103,11 @@ static void shorten_routes(struct lb_job *job, struct lb_node *rule, struct lb_n
 		lb_node_move(lb_node_get(last, "backends"), rule);
 		lb_node_move(last, NULL);
 	}
-	lb_node_move(routes, rule);
 }
 
 void lb_shorten(struct lb_job *job, bool use_defaults)
 {
 	struct lb_node *rules = lb_node_get(job->root, "rules");
-	struct lb_node *defaults = lb_node_map(job->root, "defaults");
 
 	shorten_unwrap(lb_node_get(job->root, "access_log"));
 	lb_node_each (rule, rules) {
@@ -123,8 +119,12 @@ void lb_shorten(struct lb_job *job, bool use_defaults)
 			shorten_routes(job, rule, routes);
 	}
 	if (use_defaults)
-		shorten_share_list(job, rules, defaults);
-	if (!defaults->count)
-		lb_node_move(defaults, NULL);
+		lb_defaults_gather(job, IDENTITY);
+	lb_node_each (rule, rules) {
+		struct lb_node *routes = lb_node_get(rule, "sni") ?: lb_node_get(rule, "routes");
+
+		if (routes)
+			lb_node_move(routes, rule);
+	}
 	lb_node_move(rules, job->root);
 }
