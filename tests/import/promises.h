@@ -71,8 +71,10 @@ static inline const char *broken_promise(const struct imported *i)
 	if (i->result == LB_IMPORT_DIFFERS &&
 	    !(strstr(i->remarks, "differs:") && strstr(i->yaml, "differs:")))
 		return "a difference is named twice";
-	/* Variables have no value here. */
-	return i->config || strstr(i->yaml, "!env") ? NULL : i->problem;
+	/* Variables have no value here, and names no address. */
+	return i->config || strstr(i->yaml, "!env") || strstr(i->problem, "only in a file")
+		       ? NULL
+		       : i->problem;
 }
 
 #endif

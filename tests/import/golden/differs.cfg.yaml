@@ -1,12 +1,12 @@
-# Imported from original, with 20 differences. `man lb-import` says what differs for every file.
+# Imported from original, with 19 differences. `man lb-import` says what differs for every file.
 # original:10: differs: `http-request` has no counterpart and is left out [security]
-# original:2: differs: `maxconnrate` has no counterpart and is left out [other]
 # original:9: differs: `bind`: /run/web.sock is left out: a rule listens only on IP addresses
-#   [other]
-# original:31: differs: `.if` counts as true, and its other branches are left out [other]
-# original:41: differs: `listen` is left out: 0.0.0.0:1883 is taken by rule mqtt [other]
-# original:41: differs: `listen`: the rule twice is left out: listen: missing; expected IPv4:port or
-#   [IPv6]:port, with a port from 1 to 65535 or a range like 8000-8010 [other]
+#   [outage]
+# original:41: differs: `listen` is left out: 0.0.0.0:1883 is taken by rule mqtt [outage]
+# original:41: differs: `listen`: the rule twice is left out: listen: missing; expected host:port or
+#   [IPv6]:port, with a port from 1 to 65535 or a range like 8000-8010 [outage]
+# original:2: differs: `maxconnrate` has no counterpart and is left out [timing]
+# original:31: note: `.if`: the output is for an environment in which MORE is not set
 # original:4: note: left out, because clients do not notice it: no-sslv3 (line 4),
 #   ssl-default-server-options (4)
 
@@ -14,6 +14,7 @@ defaults:
   timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0}
   retries: 3
   redispatch: false
+  health_check: {rise: 2}
 
 rules:
   # original:11: differs: `use_backend app` is left out: routes depend only on the port, and on the
@@ -39,24 +40,23 @@ rules:
       fast_interval_ms: 1s
       timeout_ms: 1s
       fall: 3
-      rise: 2
 
   # original:22: differs: `balance rdp-cookie` has no counterpart: servers take turns [other]
-  # original:23: differs: `timeouts.connect_ms` can be at most 1h [other]
   # original:26: differs: `tcp-request connection reject`: a client above the rate still gets 20 new
   #   connections a second; HAProxy refuses all of them [other]
   # original:27: differs: `tcp-request content reject`: this condition cannot be carried over, so
   #   clients that it rejects may now be served [other]
   # original:28: differs: `stick on`: clients can stick only by their address, without a condition
   #   [other]
+  # original:23: differs: `timeouts.connect_ms` can be at most 1h [timing]
   - name: mqtt
     listen: "0.0.0.0:1883"
     backends:
       - {name: a, addr: "10.0.0.1:1883"}
       - {name: b, addr: "10.0.0.2:1883"}
-      - {name: c, addr: "10.0.0.3:1883", check: {enabled: false}}
+      - {name: d, addr: "10.0.0.4:1883", check: {enabled: false}}
     timeouts: {connect_ms: 1h}
-    health_check: {interval_ms: 2s, fast_interval_ms: 2s, timeout_ms: 2s, fall: 500, rise: 2}
+    health_check: {interval_ms: 2s, fast_interval_ms: 2s, timeout_ms: 2s, fall: 500}
     rate_limit: {connections_per_second: 20, burst: 200}
 
   # original:3: differs: `ssl-default-bind-options`: the option `ssl-max-ver` has no counterpart and
@@ -76,3 +76,4 @@ rules:
       - {name: a, addr: "10.0.0.1:443"}
     backend_tls: {ignore_verify: true}
     missing_close_notify: fin
+    health_check: {enabled: false}

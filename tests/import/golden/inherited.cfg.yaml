@@ -5,6 +5,16 @@ defaults:
   timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0}
   retries: 3
   redispatch: false
+  health_check:
+    protocol: http
+    method: GET
+    http_version: 1.0
+    default_headers: false
+    interval_ms: 2s
+    fast_interval_ms: 2s
+    timeout_ms: 2s
+    fall: 3
+    rise: 2
 
 rules:
   # original:12: note: `tcp-request connection reject`: this limit is left out: its table does not
@@ -16,18 +26,7 @@ rules:
       - {name: b, addr: "10.0.0.2:80"}
     backend_connection_limit: 100
     queue: {max: 50, timeout_ms: 1h}
-    health_check:
-      protocol: http
-      method: GET
-      http_version: 1.0
-      default_headers: false
-      path: /shared
-      expect_status: [204]
-      interval_ms: 2s
-      fast_interval_ms: 2s
-      timeout_ms: 2s
-      fall: 3
-      rise: 2
+    health_check: {path: /shared, expect_status: [204]}
     max_connections: 50
 
   # original:22: note: `server-template`: each address becomes a backend, also beyond this number
@@ -39,22 +38,11 @@ rules:
     balance: least_connections
     sticky: {ttl_ms: 1h, max_clients: 1024}
     backend_tls: {ignore_verify: true}
-    health_check:
-      protocol: http
-      method: GET
-      http_version: 1.0
-      default_headers: false
-      path: /own
-      tls_settings: {ignore_verify: true}
-      tls: true
-      interval_ms: 2s
-      fast_interval_ms: 2s
-      timeout_ms: 2s
-      fall: 3
-      rise: 2
+    health_check: {path: /own, tls_settings: {ignore_verify: true}, tls: true}
     missing_close_notify: fin
 
   - name: passes_on
     listen: "0.0.0.0:81"
     backends:
       - {name: c, addr: "10.0.0.4:81"}
+    health_check: {enabled: false}

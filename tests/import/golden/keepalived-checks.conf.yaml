@@ -6,7 +6,8 @@ defaults:
   health_check: {interval_ms: 1min, timeout_ms: 5s, fall: 2, rise: 1}
   retries: 0
   source: client
-  timeouts: {idle_ms: 15min}
+  timeouts: {idle_ms: 15min, connect_ms: 1min, half_closed_ms: 2min}
+  on_down: reset
 
 rules:
   # original:6: note: `virtual_server`: without `protocol`, keepalived makes this a service for UDP
@@ -33,8 +34,6 @@ rules:
       expect_pattern: "^lb[\\x80-\\xff][\\x00\\x10\\x20\\x30\\x80\\x90\\xa0\\xb0]"
       fast_interval_ms: 1min
       fall: 4
-    on_down: reset
-    timeouts: {connect_ms: 1min, half_closed_ms: 2min}
 
   # original:29: note: `virtual_server`: backends see the client's address, but over TCP another
   #   port. They must answer through this host, which needs no rule that marks packets
@@ -58,5 +57,3 @@ rules:
         client_key: /etc/keepalived/check.key
       fast_interval_ms: 3s
       connect_timeout_ms: 5s
-    on_down: reset
-    timeouts: {connect_ms: 1min, half_closed_ms: 2min}

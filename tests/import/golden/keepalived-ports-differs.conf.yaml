@@ -4,7 +4,7 @@ defaults:
   balance: source_hash
   retries: 0
   source: client
-  timeouts: {idle_ms: 15min}
+  timeouts: {idle_ms: 15min, connect_ms: 1min, half_closed_ms: 2min}
 
 rules:
   # original:2: differs: `virtual_server`: programs of this host that listen at this address, such
@@ -17,7 +17,6 @@ rules:
     listen: ["192.0.2.1:1-79", "192.0.2.1:81-65535"]
     backends: ["10.0.0.1", "10.0.0.2"]
     sticky: {ttl_ms: 10min}
-    timeouts: {connect_ms: 1min, half_closed_ms: 2min}
     hash_by: host
 
   # original:11: note: `virtual_server`: backends see the client's address, but over TCP another
@@ -27,7 +26,6 @@ rules:
   - name: port-80
     listen: "192.0.2.1:80"
     backends: ["10.0.0.1:8080", "10.0.0.2:8080"]
-    timeouts: {connect_ms: 1min, half_closed_ms: 2min}
     hash_by: host
 
   # original:23: note: `virtual_server`: backends see the client's address, but over TCP another

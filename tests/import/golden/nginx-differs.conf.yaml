@@ -1,6 +1,6 @@
 # Imported from original, with 12 differences. `man lb-import` says what differs for every file.
 # original:14: differs: `server`: the rule port-8 is left out: cert: missing; tls needs cert or
-#   certificates [other]
+#   certificates [outage]
 # original:17: note: left out, because clients do not notice it: zone (line 17)
 
 health_ports:
@@ -8,23 +8,25 @@ health_ports:
 
 defaults:
   timeouts: {connect_ms: 1min, idle_ms: 10min}
+  retries: each
 
 rules:
+  # original:8: differs: `server`: the weights are rounded, as they may be at most 256 [routing]
   # original:2: differs: `map`: this entry is left out: wildcards cannot say its regular expression
   #   [other]
   # original:4: differs: `map`: clients without a name now go to the default [other]
   # original:7: differs: `hash`: this method has no counterpart: servers take turns [other]
   # original:8: differs: `server`: `slow_start=5s` has no counterpart and is left out [other]
-  # original:8: differs: `server`: the weights are rounded, as they may be at most 256 [other]
   # original:9: differs: `server`: `max_fails` and `fail_timeout` hold for all servers together, so
   #   they are those of 10.0.0.1:443 [other]
   # original:12: differs: `proxy_download_rate`: this rate now holds for all connections of a client
-  #   together [other]
+  #   together [timing]
   # original:10: note: `server`: the daemon's user must be allowed to write to /run/a.sock
   - name: port-443
     listen: "0.0.0.0:443"
     timeouts: {handshake_ms: 30s}
     bandwidth_limit: {client: {download_per_sec: 2MiB}}
+    retries: 2
     sni:
       - name: odd
         names: [a.org]
@@ -45,23 +47,20 @@ rules:
   - name: port-9
     listen: "0.0.0.0:9"
     backends: ["10.0.0.1:9"]
-    retries: each
 
   # original:18: differs: `limit_conn`: this limit now holds for all ports of the rule together
-  #   [other]
+  #   [outage]
   - name: few
     listen: ["0.0.0.0:10", "0.0.0.0:11"]
     backends:
       - {addr: "10.0.0.1:10", max_connections: 1}
-    retries: each
     max_connections: 1
 
+  # original:19: differs: `listen`: only the proxies of `set_real_ip_from` can connect now [outage]
   # original:17: differs: `server`: `max_conns` now holds for each rule and route by itself [other]
-  # original:19: differs: `listen`: only the proxies of `set_real_ip_from` can connect now [other]
   - name: few-2
     listen: "0.0.0.0:12"
     backends:
       - {addr: "10.0.0.1:10", max_connections: 1}
-    retries: each
     accept_proxy_protocol: ["192.0.2.1"]
     timeouts: {handshake_ms: 30s}

@@ -3,6 +3,13 @@
 defaults:
   retries: 0
   timeouts: {idle_ms: 10min}
+  passive_health:
+    failures: 1
+    window_ms: 10s
+    eject_ms: 10s
+    backoff: false
+    connects_only: true
+    max_ejected_percent: 100
 
 rules:
   # original:3: note: `hash`: the hash is another one, so clients change their server once, at the
@@ -12,13 +19,6 @@ rules:
     listen: "0.0.0.0:500"
     backends: ["10.0.0.1:500", "10.0.0.2:500"]
     balance: source_hash
-    passive_health:
-      failures: 1
-      window_ms: 10s
-      eject_ms: 10s
-      backoff: false
-      connects_only: true
-      max_ejected_percent: 100
     on_down: keep
     hash_by: host
 
@@ -29,13 +29,6 @@ rules:
     listen: "0.0.0.0:4500"
     backends: ["10.0.0.1:4500", "10.0.0.2:4500"]
     balance: source_hash
-    passive_health:
-      failures: 1
-      window_ms: 10s
-      eject_ms: 10s
-      backoff: false
-      connects_only: true
-      max_ejected_percent: 100
     on_down: keep
     hash_by: host
 
@@ -44,3 +37,4 @@ rules:
     backends: ["10.0.0.3"]
     retries: each
     timeouts: {connect_ms: 1min}
+    passive_health: {enabled: false}

@@ -5,6 +5,17 @@
 
 access_log: {path: "udp://192.0.2.9", facility: local1}
 
+defaults:
+  retries: 0
+  passive_health:
+    failures: 1
+    window_ms: 10s
+    eject_ms: 10s
+    backoff: false
+    connects_only: true
+    max_ejected_percent: 100
+  timeouts: {connect_ms: 3s}
+
 rules:
   - name: dns-udp
     protocol: udp
@@ -12,14 +23,6 @@ rules:
     backends:
       - {addr: "10.0.0.1:53", weight: 2}
       - "10.0.0.2:53"
-    retries: 0
-    passive_health:
-      failures: 1
-      window_ms: 10s
-      eject_ms: 10s
-      backoff: false
-      connects_only: true
-      max_ejected_percent: 100
     udp: {answers: 0, per_datagram: true}
 
   - name: dns
@@ -28,14 +31,7 @@ rules:
       - {addr: "10.0.0.1:53", weight: 2}
       - "10.0.0.2:53"
     retries: each
-    passive_health:
-      failures: 1
-      window_ms: 10s
-      eject_ms: 10s
-      backoff: false
-      connects_only: true
-      max_ejected_percent: 100
-    timeouts: {connect_ms: 3s, idle_ms: 20s}
+    timeouts: {idle_ms: 20s}
 
   - name: dns-udp-2
     protocol: udp
@@ -43,21 +39,13 @@ rules:
     backends:
       - {addr: "10.0.0.1:53", weight: 2}
       - "10.0.0.2:53"
-    retries: 0
-    passive_health:
-      failures: 1
-      window_ms: 10s
-      eject_ms: 10s
-      backoff: false
-      connects_only: true
-      max_ejected_percent: 100
     udp: {answers: 1}
     on_down: keep
     timeouts: {idle_ms: 20s}
 
   # original:11: note: `server`: `max_conns` now holds for all workers together
   - name: db
-    listen: ["0.0.0.0:5432", "[::]:5432"]
+    listen: "0.0.0.0:5432"
     backends:
       - {addr: "db.internal:5432", max_connections: 50}
       - {addr: "[2001:db8::2]:5432", backup: true}
@@ -65,15 +53,9 @@ rules:
     resolve: {addresses: all}
     balance: least_connections
     retries: 1
-    passive_health:
-      failures: 3
-      window_ms: 90s
-      eject_ms: 90s
-      backoff: false
-      connects_only: true
-      max_ejected_percent: 100
+    passive_health: {failures: 3, window_ms: 90s, eject_ms: 90s}
     tls: {cert: /etc/ssl/db.pem, key: /etc/ssl/db.key, min_version: TLSv1.3}
-    timeouts: {handshake_ms: 1min, connect_ms: 3s, keepalive_ms: 30min, idle_ms: 10min}
+    timeouts: {handshake_ms: 1min, keepalive_ms: 30min, idle_ms: 10min}
     missing_close_notify: fin
     allow_list: ["10.0.0.0/8"]
     deny_list: ["10.1.2.3"]
@@ -81,12 +63,13 @@ rules:
 
   - name: port-443
     listen: "0.0.0.0:443"
-    timeouts: {handshake_ms: 30s, connect_ms: 3s, idle_ms: 10min}
+    timeouts: {handshake_ms: 30s, idle_ms: 10min}
     without_tls: forward
     accept_proxy_protocol: ["0.0.0.0/0"]
     proxy_protocol: v1
     retries: each
     backends: ["127.0.0.1:8443"]
+    passive_health: {enabled: false}
     sni:
       - name: dns
         names: [example.org, "**.example.org", shop.io, www.shop.io]

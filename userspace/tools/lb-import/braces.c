@@ -59,25 +59,37 @@ static void braces_read_word(struct reader *r)
 	lb_job_push(r->word.job, &r->s->words, lb_buffer_take(&r->word));
 }
 
-/* nginx's other modules are not translated, so their files need not exist. */
-static bool braces_is_foreign(const struct lb_stmt *block)
+/* Of nginx's other modules only the servers count, so their other files need not exist. */
+static bool braces_is_foreign(const struct lb_stmt *block, const struct lb_stmt *s)
 {
+	if (lb_stmt_is(block, "http|mail"))
+		return strstr(lb_stmt_word(s, 1), "mime.types");
 	for (; block; block = block->parent)
 		if (lb_stmt_is(block, "http|mail|events|rtmp"))
 			return true;
 	return false;
 }
 
+/* Whether <s> includes <path>, which is missing, for nothing but nginx's `load_module`. */
+static bool braces_lacks_modules(const struct reader *r, const struct lb_stmt *s, const char *path)
+{
+	if (!r->nginx || r->block->parent || !strstr(lb_stmt_word(s, 1), "modules"))
+		return false;
+	return strpbrk(path, "*?[") ? !lb_source_glob(s, path).count
+				    : lb_source_is_missing(s->job, path);
+}
+
 /* nginx looks beside its main file, keepalived beside the including one. */
 static void braces_include(struct reader *r, const struct lb_stmt *s)
 {
-	const struct lb_source *base = r->source;
-	struct lb_array sources;
+	const char *path = lb_source_beside(s->job, r->nginx ? s->job->main_file : r->source->path,
+					    lb_stmt_word(s, 1));
+	struct lb_array sources = {0};
 
-	while (r->nginx && base->includer)
-		base = base->includer;
-	sources = lb_source_include(s, r->source,
-				    lb_source_beside(s->job, base->path, lb_stmt_word(s, 1)));
+	if (braces_lacks_modules(r, s, path))
+		lb_remark_skip(s, NULL);
+	else
+		sources = lb_source_include(s, r->source, path);
 	for (size_t i = 0; i < sources.count; i++)
 		braces_read_file(r->block, sources.at[i], r->nginx);
 }
@@ -89,10 +101,7 @@ static void braces_end_statement(struct reader *r)
 	if (!s)
 		return;
 	r->s = NULL;
-	if (r->nginx && lb_stmt_is(s, "include") && strstr(lb_stmt_word(s, 1), "modules") &&
-	    !r->block->parent)
-		lb_remark_skip(s, NULL);
-	else if (lb_stmt_is(s, r->nginx ? "include" : "include*") && !braces_is_foreign(r->block))
+	if (lb_stmt_is(s, r->nginx ? "include" : "include*") && !braces_is_foreign(r->block, s))
 		braces_include(r, s);
 	else
 		lb_stmt_append(r->block, s);

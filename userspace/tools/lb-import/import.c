@@ -8,7 +8,9 @@
 #include "tools/lb-import/affinity.h"
 #include "tools/lb-import/braces.h"
 #include "tools/lb-import/haproxy/haproxy.h"
+#include "tools/lb-import/includable.h"
 #include "tools/lb-import/keepalived/keepalived.h"
+#include "tools/lb-import/listeners.h"
 #include "tools/lb-import/nginx/nginx.h"
 #include "tools/lb-import/print.h"
 #include "tools/lb-import/shorten.h"
@@ -19,6 +21,14 @@ const char *const lb_import_format_names[LB_IMPORT_FORMATS_] = {
 	[LB_IMPORT_HAPROXY] = "haproxy",
 	[LB_IMPORT_NGINX] = "nginx",
 	[LB_IMPORT_KEEPALIVED] = "keepalived",
+};
+
+/* What is read of a folder. A main file includes the others, and HAProxy's -f takes only *.cfg. */
+static const char *const import_folder_patterns[LB_IMPORT_FORMATS_] = {
+	[LB_IMPORT_GUESS] = "nginx.conf|keepalived.conf|*.cfg|*.conf|*.stream",
+	[LB_IMPORT_HAPROXY] = "*.cfg",
+	[LB_IMPORT_NGINX] = "nginx.conf|*.conf|*.stream|*",
+	[LB_IMPORT_KEEPALIVED] = "keepalived.conf|*.conf",
 };
 
 /* The first line that only one of the programs would have decides. */
@@ -40,25 +50,48 @@ static enum lb_import_format import_guess(const struct lb_source *source)
 		if (lb_word_among(word, LB_HAPROXY_SECTIONS))
 			return LB_IMPORT_HAPROXY;
 	}
-	lb_job_fail(source->job,
-		    "%s: this looks like no file of HAProxy, nginx or keepalived; --from says "
-		    "which it is",
-		    source->path);
+	return LB_IMPORT_GUESS;
+}
+
+/* The files of the command line and of its folders, as struct lb_source. */
+static struct lb_array import_open(const struct lb_stmt *root, const struct lb_import_input *input)
+{
+	struct lb_array sources = {0};
+	struct lb_job *job = root->job;
+
+	for (size_t i = 0; i < input->paths_count; i++) {
+		struct lb_array files = lb_source_expand(root, input->paths[i],
+							 import_folder_patterns[input->format]);
+
+		for (size_t j = 0; j < files.count; j++)
+			lb_job_push(job, &sources,
+				    input->data ? lb_source_of_bytes(job, files.at[j], input->data,
+								     input->size)
+						: lb_source_open(job, files.at[j]));
+	}
+	return sources;
 }
 
 static void import_translate(struct lb_job *job, const struct lb_import_input *input)
 {
 	struct lb_stmt *root = lb_stmt_new(job, input->paths[0], 1);
+	struct lb_array sources = import_open(root, input);
 	enum lb_import_format format = input->format;
 
 	job->root = lb_node_new(root, LB_NODE_MAP);
-	for (size_t i = 0; i < input->paths_count; i++) {
-		const struct lb_source *source =
-			input->data
-				? lb_source_of_bytes(job, input->paths[i], input->data, input->size)
-				: lb_source_open(job, input->paths[i]);
+	for (size_t i = 0; i < sources.count && !format; i++)
+		format = import_guess(sources.at[i]);
+	if (!format)
+		lb_job_fail(
+			job,
+			"%s: this looks like no file of HAProxy, nginx or keepalived; --from says "
+			"which it is",
+			root->file);
+	for (size_t i = 0; i < sources.count; i++) {
+		const struct lb_source *source = sources.at[i];
 
-		format = format ?: import_guess(source);
+		job->main_file =
+			job->main_file ?: lb_source_main_of(job, source->path, "nginx.conf");
 		if (format == LB_IMPORT_HAPROXY)
 			lb_haproxy_read(root, source);
 		else
@@ -79,6 +112,25 @@ static bool import_has_rules(const struct lb_job *job)
 	const struct lb_node *rules = lb_node_get(job->root, "rules");
 
 	return rules && rules->count;
+}
+
+/* The originals count the connections of each IPv6 address. */
+static void import_check_client_limits(struct lb_job *job)
+{
+	const struct lb_node *rules = lb_node_get(job->root, "rules");
+
+	lb_node_each (rule, rules) {
+		const struct lb_node *limit = lb_node_get(rule, "client_connection_limit");
+		const struct lb_node *addresses = lb_node_get(rule, "listen");
+		bool ipv6 = lb_node_get(rule, "accept_proxy_protocol");
+
+		lb_node_each (address, addresses)
+			ipv6 |= address->text[0] == '[';
+		job->rule = rule;
+		if (limit && ipv6)
+			lb_remark_outage(limit->from,
+					 "the hosts of an IPv6 /64 network now share this limit");
+	}
 }
 
 /* The first value that has a variable, or NULL. */
@@ -112,8 +164,12 @@ static enum lb_import_result import_run(struct lb_job *job, const struct lb_impo
 
 	import_translate(job, input);
 	lb_affinity(job);
+	lb_listeners_settle(job);
+	import_check_client_limits(job);
 	if (import_has_rules(job))
 		lb_verify(job);
+	if (input->without_defaults)
+		lb_includable(job);
 	job->rule = NULL;
 	if (import_find_variable(job->root))
 		lb_remark_note(import_find_variable(job->root)->from,

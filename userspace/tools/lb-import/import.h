@@ -27,9 +27,9 @@ extern const char *const lb_import_format_names[LB_IMPORT_FORMATS_];
 
 struct lb_import_input {
 	enum lb_import_format format;
-	char *const *paths; /* files that together are one configuration */
+	char *const *paths; /* files and folders that together are one configuration */
 	size_t paths_count;
-	bool without_defaults; /* which would reach the rules of other files too */
+	bool without_defaults; /* the output is for `include`: see includable.h */
 	/* If not NULL: the contents of the one file. No file and no variable is read then. */
 	const char *data;
 	size_t size;

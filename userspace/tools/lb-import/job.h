@@ -26,7 +26,8 @@ struct lb_job {
 	uint64_t steps;
 	size_t bytes_read, files_read;
 	size_t statements;
-	glob_t found; /* by the last glob(3) */
+	const char *main_file; /* nginx's relative paths start beside it */
+	glob_t found;          /* by the last glob(3) */
 
 	struct lb_remarks *remarks;
 	struct lb_node *root; /* of the output */

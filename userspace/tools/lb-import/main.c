@@ -13,10 +13,11 @@ static const char usage[] =
 	"\n"
 	"Prints an lb.yaml that behaves as the given configuration does. What cannot be carried "
 	"over\n"
-	"is named on standard error and in comments. FILE may be - for standard input.\n"
+	"is named on standard error and in comments. FILE may be a folder, or - for\n"
+	"standard input.\n"
 	"\n"
 	"  --from PROGRAM   the program that FILE is for (default: seen from its contents)\n"
-	"  --no-defaults    write all settings into each rule, for a file that is included\n"
+	"  --no-defaults    write a file for `include`: no defaults, and names of its own\n"
 	"  --version        print the version\n"
 	"\n"
 	"Exit codes: 0 traffic behaves the same, 2 with differences, 1 the file cannot be read.\n";

@@ -25,6 +25,7 @@ struct lb_node {
 	const char *text;
 	const char *sample;         /* stands for a text with variables while the tree is checked */
 	const struct lb_stmt *from; /* where the original says it; by default that of the parent */
+	bool is_implied;            /* in `listen`: the IPv4 half of a socket for both families */
 	struct lb_node *parent, *first, *last, *previous, *next;
 	size_t count;
 };

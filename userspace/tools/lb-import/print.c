@@ -108,7 +108,7 @@ static bool print_needs_lines(const struct lb_node *node)
 {
 	if (!node->count)
 		return false;
-	if (node->key ? !strcmp(node->key, "defaults") : print_is_under(node, "rules|sni"))
+	if (node->key ? !strcmp(node->key, "defaults") : print_is_under(node, "rules|sni|routes"))
 		return true;
 	lb_node_each (child, node)
 		if ((node->kind == LB_NODE_LIST && child->kind == LB_NODE_MAP) ||
@@ -156,6 +156,11 @@ static void print_block(struct printer *p, const struct lb_node *node, size_t in
 		lb_buffer_put(p->b, child->key ? "\n" : "");
 		print_block(p, child, indent + 2, !child->key);
 	}
+}
+
+void lb_print_value(struct lb_buffer *b, const struct lb_node *node)
+{
+	print_flow(&(struct printer){.b = b}, node);
 }
 
 void lb_print(struct lb_buffer *b, const struct lb_node *root, bool for_check)

@@ -7,5 +7,7 @@
 
 /* With <for_check>, samples stand for variables and there are no comments. */
 void lb_print(struct lb_buffer *b, const struct lb_node *root, bool for_check);
+/* Adds the value of <node>, in one line. */
+void lb_print_value(struct lb_buffer *b, const struct lb_node *node);
 
 #endif

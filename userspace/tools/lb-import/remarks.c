@@ -10,10 +10,14 @@
 #define BUCKETS 4096u
 
 /* What leaving out a directive of any of the programs does to clients. */
-#define UNKNOWN_SECURITY "tcp-request|tcp-response|http-request|block|rate-limit|js_access|ssl_*"
-#define UNKNOWN_OUTAGE   "log-forward|return|pass"
-#define UNKNOWN_ROUTING  "dispatch|transparent|option transparent|force-persist|ignore-persist"
-#define UNKNOWN_TIMING   "timeout"
+#define UNKNOWN_SECURITY "tcp-request|tcp-response|http-request|harden.*|js_access|ssl_*|ssl-*"
+#define UNKNOWN_OUTAGE   "log-forward|return|pass|rtmp|server"
+#define UNKNOWN_ROUTING                                   \
+	"dispatch|transparent|option transparent|option " \
+	"persist|persist|force-persist|ignore-persist|"   \
+	"hash-balance-factor|use-server|health_check|check|balancer_by_lua*"
+#define UNKNOWN_TIMING \
+	"timeout|rate-limit|maxconnrate|maxsessrate|maxssl*|option independent-streams"
 
 static const char *const rank_tags[] = {
 	[LB_RANK_SECURITY] = " [security]",

@@ -6,9 +6,13 @@
 
 #include "base/addr.h"
 #include "base/gcd.h"
+#include "base/hash.h"
+#include "config/listen_names.h"
+#include "tools/lb-import/host.h"
 #include "tools/lb-import/remarks.h"
 
-#define WEIGHT_MAX 256
+#define WEIGHT_MAX       256
+#define FAST_OPEN_SERVER 2 /* the bit of net.ipv4.tcp_fastopen for listeners */
 
 const char *lb_shared_address(struct lb_job *job, const char *host, const char *port)
 {
@@ -40,14 +44,50 @@ struct lb_node *lb_shared_set_address(struct lb_node *map, const char *path,
 	return node;
 }
 
+/* The daemon looks <name> up. While the tree is checked, an address that only it has stands in. */
+static void shared_listen_by_name(struct lb_node *node, const char *name, const char *ports)
+{
+	uint64_t hash = lb_hash(name, strlen(name));
+
+	if (node->sample || !lb_config_is_listen_name(node->text))
+		return;
+	node->sample = lb_job_print(node->from->job, "[2001:db8:1::%x:%x]:%s",
+				    (uint16_t)(hash >> 16), (uint16_t)hash, ports);
+	lb_remark_note(node->from,
+		       "the daemon listens on all addresses that %.80s has at a start or reload",
+		       name);
+}
+
 void lb_shared_listen(struct lb_node *rule, const struct lb_stmt *s, const char *host,
 		      const char *ports, bool dual)
 {
-	if (!host[0] || !strcmp(host, "*") || (dual && !strcmp(host, "::")))
+	bool any = lb_word_among(host, "|*");
+
+	if (!strcasecmp(host, "localhost") &&
+	    !lb_host_sysctl(s->job, "net/ipv6/conf/lo/disable_ipv6", 1)) {
+		lb_shared_listen(rule, s, "127.0.0.1", ports, false);
+		host = "::1";
+	}
+	if (lb_word_among(host, "::0|0::|0::0|0:0:0:0:0:0:0:0"))
+		host = "::";
+	if (any || (dual && !strcmp(host, "::")))
 		lb_shared_set_address(rule, "listen[]", s,
-				      lb_shared_address(s->job, "0.0.0.0", ports));
-	if (host[0] && strcmp(host, "*"))
-		lb_shared_set_address(rule, "listen[]", s, lb_shared_address(s->job, host, ports));
+				      lb_shared_address(s->job, "0.0.0.0", ports))
+			->is_implied = !any;
+	if (!any)
+		shared_listen_by_name(lb_shared_set_address(rule, "listen[]", s,
+							    lb_shared_address(s->job, host, ports)),
+				      host, ports);
+}
+
+void lb_shared_fast_open(const struct lb_stmt *s, const char *option)
+{
+	if (lb_host_sysctl(s->job, "net/ipv4/tcp_fastopen", 1) & FAST_OPEN_SERVER)
+		lb_remark_timing(s,
+				 "`%.40s` is left out: clients of Fast Open need a round trip more",
+				 option);
+	else
+		lb_remark_skip(s, option);
 }
 
 struct lb_node *lb_shared_backend(struct lb_node *pool, const struct lb_stmt *s,
@@ -88,7 +128,7 @@ void lb_shared_scale_weights(struct lb_node *pool)
 
 		if (most > WEIGHT_MAX) {
 			weight = (weight * WEIGHT_MAX + most / 2) / most ?: 1;
-			lb_remark_differs(backends->first->from,
+			lb_remark_routing(backends->first->from,
 					  "the weights are rounded, as they may be at most %d",
 					  WEIGHT_MAX);
 		}
@@ -105,7 +145,15 @@ void lb_shared_limit(struct lb_node *map, const char *path, const struct lb_stmt
 
 	node->from = s ?: node->from;
 	if (ms > max_ms)
-		lb_remark_differs(node->from, "`%s` can be at most %s", path, node->text);
+		lb_remark_timing(node->from, "`%s` can be at most %s", path, node->text);
+}
+
+void lb_shared_drain(const struct lb_stmt *s, uint64_t ms)
+{
+	const struct lb_node *rules = lb_node_get(s->job->root, "rules");
+
+	lb_node_each (rule, rules)
+		lb_shared_limit(rule, "timeouts.drain_ms", s, ms, 7 * LB_DAY);
 }
 
 void lb_shared_source_hash(struct lb_node *pool, const struct lb_stmt *s)

@@ -20,6 +20,8 @@ struct lb_node *lb_shared_set_address(struct lb_node *map, const char *path,
 /* Adds a listening address. <host> may be "*". <dual>: "::" also takes IPv4 clients. */
 void lb_shared_listen(struct lb_node *rule, const struct lb_stmt *s, const char *host,
 		      const char *ports, bool dual);
+/* Accounts for the <option> of <s> that turns TCP Fast Open on, if the host allows it. */
+void lb_shared_fast_open(const struct lb_stmt *s, const char *option);
 /* Adds a backend with its address, and returns its mapping. */
 struct lb_node *lb_shared_backend(struct lb_node *pool, const struct lb_stmt *s,
 				  const char *address);
@@ -28,6 +30,8 @@ void lb_shared_scale_weights(struct lb_node *pool);
 /* Sets a limit of time that <s> gives (may be NULL). One above <max_ms> is a difference. */
 void lb_shared_limit(struct lb_node *map, const char *path, const struct lb_stmt *s, uint64_t ms,
 		     uint64_t max_ms);
+/* Gives all rules the time for which <s> lets connections go on at a stop. */
+void lb_shared_drain(const struct lb_stmt *s, uint64_t ms);
 /* Sets `balance: source_hash`. */
 void lb_shared_source_hash(struct lb_node *pool, const struct lb_stmt *s);
 /* Sets `source: client`. */

@@ -3,6 +3,8 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 
@@ -122,7 +124,7 @@ struct lb_array lb_source_glob(const struct lb_stmt *s, const char *pattern)
 	job->found = (glob_t){0};
 	err = glob(pattern, 0, source_glob_error, &job->found);
 	if (err && err != GLOB_NOMATCH)
-		lb_remark_differs(s, "the folder of %s cannot be read", pattern);
+		lb_remark_outage(s, "the folder of %s cannot be read", pattern);
 	for (size_t i = 0; i < job->found.gl_pathc; i++)
 		lb_job_push(job, &paths, lb_job_print(job, "%s", job->found.gl_pathv[i]));
 	return paths;
@@ -135,6 +137,64 @@ const char *lb_source_beside(struct lb_job *job, const char *beside, const char 
 	if (path[0] == '/' || !slash)
 		return path;
 	return lb_job_print(job, "%.*s/%s", (int)(slash - beside), beside, path);
+}
+
+static bool source_is(const char *path, mode_t type)
+{
+	struct stat st;
+
+	return !stat(path, &st) && (st.st_mode & S_IFMT) == type;
+}
+
+bool lb_source_is_missing(const struct lb_job *job, const char *path)
+{
+	return job->isolated || (access(path, F_OK) && errno == ENOENT);
+}
+
+/* <folder> and <pattern> as one pattern, in which the folder's name stands for itself. */
+static const char *source_pattern_in(struct lb_job *job, const char *folder, const char *pattern)
+{
+	struct lb_buffer b = {.job = job};
+
+	for (; *folder; folder++) {
+		lb_buffer_put(&b, strchr("*?[\\", *folder) ? "\\" : "");
+		lb_buffer_add(&b, folder, 1);
+	}
+	return lb_job_print(job, "%s%s%s", b.text, b.text[b.size - 1] == '/' ? "" : "/", pattern);
+}
+
+struct lb_array lb_source_expand(const struct lb_stmt *s, const char *path, const char *patterns)
+{
+	struct lb_array files = {0}, choices = lb_word_split(s->job, patterns, "|");
+
+	if (s->job->isolated || !strcmp(path, "-") || !source_is(path, S_IFDIR)) {
+		lb_job_push(s->job, &files, path);
+		return files;
+	}
+	for (size_t i = 0; i < choices.count && !files.count; i++) {
+		struct lb_array found =
+			lb_source_glob(s, source_pattern_in(s->job, path, choices.at[i]));
+
+		for (size_t j = 0; j < found.count; j++)
+			if (source_is(found.at[j], S_IFREG))
+				lb_job_push(s->job, &files, found.at[j]);
+	}
+	if (!files.count)
+		lb_job_fail(s->job, "%s: this folder has no readable file named like %s", path,
+			    patterns);
+	return files;
+}
+
+const char *lb_source_main_of(struct lb_job *job, const char *file, const char *name)
+{
+	const char *above = lb_source_beside(job, file, lb_job_print(job, "../%s", name));
+	char resolved[PATH_MAX];
+
+	if (job->isolated || !strcmp(file, "-") ||
+	    source_is(lb_source_beside(job, file, name), S_IFREG) || !source_is(above, S_IFREG) ||
+	    !realpath(lb_source_beside(job, above, "."), resolved))
+		return file;
+	return lb_job_print(job, "%s/%s", resolved, name);
 }
 
 static void source_enter(const struct lb_stmt *s, struct lb_source *source,
@@ -167,8 +227,9 @@ struct lb_array lb_source_include(const struct lb_stmt *s, const struct lb_sourc
 		int err = source_read(job, paths.at[i], true, &source);
 
 		if (err) {
-			lb_remark_differs(s, "%s is left out: %s", (char *)paths.at[i],
-					  source_problem(err));
+			/* The file may have rules that refuse clients. */
+			lb_remark_security(s, "%s is left out: %s", (char *)paths.at[i],
+					   source_problem(err));
 			continue;
 		}
 		source_enter(s, source, includer);

@@ -26,6 +26,15 @@ struct lb_source *lb_source_open(struct lb_job *job, const char *path);
 struct lb_source *lb_source_of_bytes(struct lb_job *job, const char *path, const char *data,
 				     size_t size);
 
+/*
+ * The files that <path> of the command line stands for. Those of a folder are the ones that match
+ * the first of <patterns>, a list like "*.cfg|*.conf", that matches any.
+ */
+struct lb_array lb_source_expand(const struct lb_stmt *s, const char *path, const char *patterns);
+/* The file <name> in the folder above <file>, if it is there and not beside it; else <file>. */
+const char *lb_source_main_of(struct lb_job *job, const char *file, const char *name);
+bool lb_source_is_missing(const struct lb_job *job, const char *path);
+
 /* The paths that match <pattern>, in order. A folder that cannot be read is a difference of <s>. */
 struct lb_array lb_source_glob(const struct lb_stmt *s, const char *pattern);
 /* <path> as seen from the folder of the file <beside>. */

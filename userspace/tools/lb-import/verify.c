@@ -4,6 +4,7 @@
 #include <errno.h>
 #include <string.h>
 
+#include "base/cleanup.h"
 #include "config/config.h"
 #include "tools/lb-import/print.h"
 #include "tools/lb-import/remarks.h"
@@ -87,10 +88,31 @@ static struct lb_node *verify_rule_of(struct lb_job *job, struct lb_node *node, 
 	return rule;
 }
 
+/* What clients lose with the key at <path>. */
+static enum lb_rank verify_rank_of(struct lb_job *job, const char *path)
+{
+	static const char *const keys[] = {
+		[LB_RANK_SECURITY] = "rate_limit|client_connection_limit|clients",
+		[LB_RANK_OUTAGE] = "listen|health_ports",
+		[LB_RANK_ROUTING] =
+			"backends|sni|routes|sticky|balance|health_check|passive_health",
+		[LB_RANK_OTHER] = "",
+		[LB_RANK_TIMING] = "timeouts|queue|rule_queue",
+	};
+	struct lb_array steps = lb_word_split(job, path, ".[]");
+
+	for (size_t i = steps.count; i--;)
+		for (size_t rank = 0; rank < LB_ARRAY_SIZE(keys); rank++)
+			if (lb_word_among(steps.at[i], keys[rank]))
+				return (enum lb_rank)rank;
+	return LB_RANK_OTHER;
+}
+
 static void verify_leave_out(struct lb_job *job, const struct refusal *r)
 {
 	const char *key = strrchr(r->key, '.'), *what;
 	struct lb_node *node = r->node;
+	enum lb_rank rank;
 	bool gone;
 
 	if (node == job->root || node == lb_node_get(job->root, "rules"))
@@ -105,10 +127,13 @@ static void verify_leave_out(struct lb_job *job, const struct refusal *r)
 		what = lb_job_print(job, "`%s`", node->key);
 	else
 		what = lb_job_print(job, "an entry of `%s`", node->parent->key);
+	rank = node == job->rule ? LB_RANK_OUTAGE : verify_rank_of(job, r->key);
+	if (lb_word_among(r->key, "access_log*|admin*"))
+		rank = LB_RANK_NOTE;
 	if (key && (!node->key || strcmp(key + 1, node->key)))
-		lb_remark_differs(node->from, "%s is left out: %s: %s", what, key + 1, r->text);
+		lb_remark(rank, node->from, "%s is left out: %s: %s", what, key + 1, r->text);
 	else
-		lb_remark_differs(node->from, "%s is left out: %s", what, r->text);
+		lb_remark(rank, node->from, "%s is left out: %s", what, r->text);
 	/* A backend is nothing without its address, and a rule needs its name for the remarks. */
 	if (node->key && lb_word_among(node->key, "addr|name"))
 		node = node->parent;

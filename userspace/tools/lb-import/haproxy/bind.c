@@ -2,11 +2,14 @@
 /* Translates HAProxy's `bind`: addresses and the PROXY header. */
 #include <string.h>
 
+#include "config/listen_names.h"
 #include "tools/lb-import/haproxy/tls.h"
+#include "tools/lb-import/host.h"
 
-#define FLAGS    "accept-proxy|v4v6|v6only|transparent|tfo|defer-accept|disabled|" LB_HAPROXY_TLS_FLAGS
-#define CARRIED  "accept-proxy|v4v6|v6only|" LB_HAPROXY_TLS_OF_BIND
-#define HARMLESS "name|id|guid-prefix|process|thread|shards|nice|backlog|tfo|defer-accept"
+#define PLAIN_FLAGS "accept-proxy|v4v6|v6only|transparent|tfo|defer-accept|disabled"
+#define FLAGS       PLAIN_FLAGS "|" LB_HAPROXY_TLS_FLAGS
+#define CARRIED     "accept-proxy|v4v6|v6only|" LB_HAPROXY_TLS_OF_BIND
+#define HARMLESS    "name|id|guid-prefix|process|thread|shards|nice|backlog|defer-accept"
 
 static size_t bind_first_option(const struct lb_stmt *s)
 {
@@ -41,12 +44,15 @@ static const char *bind_kind(const struct lb_stmt *s)
 
 		if (lb_word_among(name, HARMLESS))
 			lb_remark_skip(s, name);
+		else if (!strcmp(name, "tfo"))
+			lb_shared_fast_open(s, name);
 		else if (!strcmp(name, "transparent"))
 			lb_remark_note(s, "an address that this host lacks needs the sysctl "
 					  "ip_nonlocal_bind");
 		else if (!lb_word_among(name, CARRIED))
-			lb_remark_differs(
-				s, "the option `%.60s` has no counterpart and is left out", name);
+			lb_remark(lb_word_among(name, "interface|namespace") ? LB_RANK_SECURITY
+									     : LB_RANK_OTHER,
+				  s, "the option `%.60s` has no counterpart and is left out", name);
 		else if (!lb_word_among(name, "v4v6|v6only"))
 			lb_buffer_put(&kind, lb_job_print(s->job, "%s %s ", name, value));
 	}
@@ -66,9 +72,9 @@ static void bind_add(struct lb_array *binds, const struct lb_stmt *s)
 
 		*bind = (struct lb_haproxy_bind){.s = s, .kind = kind};
 		if (!lb_haproxy_address(s, addresses.at[i], &bind->address)) {
-			lb_remark_differs(s,
-					  "%.80s is left out: a rule listens only on IP addresses",
-					  (char *)addresses.at[i]);
+			lb_remark_outage(s,
+					 "%.80s is left out: a rule listens only on IP addresses",
+					 (char *)addresses.at[i]);
 			continue;
 		}
 		at = bind->address.port;
@@ -98,6 +104,13 @@ struct lb_array lb_haproxy_binds(const struct lb_stmt *frontend)
 	return binds;
 }
 
+/* Whether a socket of <s> at [::] gets IPv4 clients too. */
+static bool bind_takes_both_families(const struct lb_stmt *s)
+{
+	return !lb_stmt_search(s, 2, "v6only") &&
+	       (lb_stmt_search(s, 2, "v4v6") || !lb_host_sysctl(s->job, "net/ipv6/bindv6only", 0));
+}
+
 void lb_haproxy_bind_listen(struct lb_node *rule, const struct lb_haproxy_bind *bind)
 {
 	const struct lb_haproxy_address *a = &bind->address;
@@ -106,7 +119,11 @@ void lb_haproxy_bind_listen(struct lb_node *rule, const struct lb_haproxy_bind *
 		lb_shared_set_address(rule, "listen[]", bind->s, a->host);
 	else
 		lb_shared_listen(rule, bind->s, a->host, a->port,
-				 !lb_stmt_search(bind->s, 2, "v6only"));
+				 bind_takes_both_families(bind->s));
+	if (lb_word_among(lb_stmt_word(bind->s, 1), "ipv4@*|ipv6@*|tcp4@*|tcp6@*") && a->port[0] &&
+	    lb_config_is_listen_name(lb_shared_address(bind->s->job, a->host, a->port)))
+		lb_remark_security(bind->s,
+				   "a host name now stands for its IPv4 and IPv6 addresses");
 }
 
 void lb_haproxy_bind_options(struct lb_node *rule, const struct lb_haproxy_bind *bind)
@@ -117,7 +134,7 @@ void lb_haproxy_bind_options(struct lb_node *rule, const struct lb_haproxy_bind 
 		if (lb_stmt_find(
 			    bind->s->parent,
 			    "tcp-request connection reject|tcp-request connection silent-drop"))
-			lb_remark_differs(
+			lb_remark_security(
 				bind->s,
 				"`tcp-request connection` now sees the address in the PROXY "
 				"header; list the proxies in `accept_proxy_protocol`");

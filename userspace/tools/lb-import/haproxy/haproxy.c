@@ -9,21 +9,31 @@
 
 #include "tools/lb-import/haproxy/health_port.h"
 
-#define GLOBAL_CARRIED \
-	"maxconn|log|setenv|presetenv|crt-base|ca-base|ssl-default-bind-*|ssl-server-verify"
-#define GLOBAL_HARMLESS                                                                           \
-	"daemon|master-worker|mworker-*|user|group|uid|gid|chroot|pidfile|stats|nbproc|nbthread|" \
-	"cpu-*|thread-group*|numa-*|ulimit-n|fd-hard-limit|strict-limits|no|tune.*|debug|quiet|"  \
-	"node|description|log-*|spread-checks|max-spread-checks|hard-stop-after|grace|"           \
-	"close-spread-time|ssl-default-server-*|ssl-dh-param-file|ssl-mode-async|ssl-engine|"     \
-	"server-state-*|nosplice|noepoll|nopoll|nokqueue|noreuseport|maxpipes|localpeer|"         \
-	"set-dumpable|expose-*|external-check|insecure-*|lua-*|unix-bind|zero-warning|h1-*|"      \
-	"httpclient.*|setcap|busy-polling|maxzlibmem|maxcomp*|profiling.*"
+#define GLOBAL_CARRIED                                                                        \
+	"maxconn|log|setenv|presetenv|crt-base|ca-base|ssl-default-bind-*|ssl-server-verify|" \
+	"default-path|hard-stop-after|grace"
+#define GLOBAL_HARMLESS                                                                            \
+	"daemon|master-worker|mworker-*|user|group|uid|gid|chroot|pidfile|stats|nbproc|nbthread|"  \
+	"cpu-*|thread-group*|numa-*|ulimit-n|fd-hard-limit|strict-limits|no|tune.*|debug|quiet|"   \
+	"node|description|log-*|spread-checks|max-spread-checks|"                                  \
+	"close-spread-time|ssl-default-server-*|ssl-dh-param-file|ssl-mode-async|ssl-engine|"      \
+	"server-state-*|nosplice|noepoll|nopoll|nokqueue|noreuseport|maxpipes|localpeer|"          \
+	"set-dumpable|expose-*|external-check|insecure-*|lua-prepend-path|unix-bind|zero-warning|" \
+	"h1-*|"                                                                                    \
+	"httpclient.*|setcap|busy-polling|maxzlibmem|maxcomp*|profiling.*|nosepoll|noevports|"     \
+	"nogetaddrinfo|no-memory-trimming|prealloc-fd|thread-hard-limit|stats-file|anonkey|set-"   \
+	"var*|"                                                                                    \
+	"warn-blocked-traffic-after|cluster-secret|limited-quic|no-quic|h2-*|51degrees-*|wurfl-*|" \
+	"deviceatlas-*|maxconnrate 0|maxsessrate 0|maxsslrate 0|maxsslconn "                       \
+	"0|harden.reject-privileged-ports.quic|"                                                   \
+	"harden.reject-privileged-ports.tcp off"
+/* With these a script acts by itself. Any other part of it needs a line that is a difference. */
+#define LUA_ACTS "register_task|register_init|event_sub"
 
 #define PROXY_CARRIED                                                                            \
 	"mode tcp|mode http|bind|server|server-template|default-server|default_backend|"         \
 	"use_backend|use-server|acl|balance|retries|redispatch|redisp|maxconn|backlog|source|"   \
-	"stick|stick-table|tcp-check|http-check|log|enabled|contimeout|clitimeout|"              \
+	"stick|stick-table|tcp-check|http-check|log|enabled|disabled|contimeout|clitimeout|"     \
 	"srvtimeout|timeout connect|timeout client|timeout server|timeout tunnel|timeout queue|" \
 	"timeout check|timeout client-fin|timeout server-fin|clitcpka-idle|srvtcpka-idle|no|"    \
 	"option redispatch|option allbackups|option tcpka|option clitcpka|option srvtcpka|"      \
@@ -37,13 +47,21 @@
 	"external-check|clitcpka-*|srvtcpka-*|tcp-response inspect-delay|"                        \
 	"tcp-response content accept|option tcplog|option httplog|option httpslog|"               \
 	"option dontlog*|option log*|option contstats|option socket-stats|option splice-*|"       \
-	"option tcp-smart-*|option abortonclose|option idle-close-on-response"
+	"option tcp-smart-*|option abortonclose|option idle-close-on-response|"                   \
+	"rate-limit sessions 0|hash-balance-factor 0"
 /* HAProxy ignores these in `mode tcp`. */
 #define PROXY_HTTP                                                                             \
 	"http-*|errorfile*|errorloc*|cookie|compression|capture|declare|redirect|req*|rsp*|"   \
 	"monitor-uri|monitor|max-keep-alive-queue|timeout http-*|timeout tarpit|option http*|" \
 	"option forward*|option forceclose|option originalto|option prefer-last-server|"       \
-	"option accept-*|option h1-*|option checkcache|option disable-h2-upgrade"
+	"option accept-*|option h1-*|option checkcache|option disable-h2-upgrade|"             \
+	"max-session-srv-conns|use-fcgi-app|appsession|block"
+
+bool lb_haproxy_is_harmless(const struct lb_stmt *s)
+{
+	return lb_stmt_is(s, GLOBAL_HARMLESS "|" PROXY_HARMLESS "|log") &&
+	       !lb_stmt_is(s, "no option|stats enable|stats uri|nbproc");
+}
 
 static void haproxy_account_for_proxy(const struct lb_stmt *proxy)
 {
@@ -52,11 +70,48 @@ static void haproxy_account_for_proxy(const struct lb_stmt *proxy)
 	lb_stmt_each (s, proxy) {
 		if (lb_stmt_is(s, PROXY_CARRIED))
 			continue;
-		if (lb_stmt_is(s, PROXY_HARMLESS) || (!http && lb_stmt_is(s, PROXY_HTTP)))
+		if (lb_stmt_is(s, "tcp-response") && lb_stmt_search(s, 3, "WAIT_END|wait_end"))
+			lb_remark_timing(s, "the server's first bytes are no longer held back");
+		else if (lb_stmt_is(s, PROXY_HARMLESS) || (!http && lb_stmt_is(s, PROXY_HTTP)))
 			lb_remark_skip(s, NULL);
 		else
 			lb_remark_unknown(s);
 	}
+}
+
+static void haproxy_account_for_script(const struct lb_stmt *s)
+{
+	const char *path = lb_haproxy_path(s, "", lb_stmt_fixed(s, lb_stmt_word(s, 1)));
+	struct lb_array acts = lb_word_split(s->job, LUA_ACTS, "|"), scripts = {0};
+
+	if (lb_source_is_missing(s->job, path))
+		lb_remark_differs(s, "%.200s is missing, so it is not known what it does", path);
+	else
+		scripts = lb_source_include(s, NULL, path);
+	for (size_t i = 0; i < scripts.count; i++) {
+		const struct lb_source *script = scripts.at[i];
+		bool is_active = false;
+
+		for (size_t j = 0; j < acts.count; j++)
+			is_active |= strstr(script->text, acts.at[j]) != NULL;
+		if (is_active)
+			lb_remark_routing(s,
+					  "this script is left out; its tasks may change servers");
+		else
+			lb_remark_skip(s, NULL);
+	}
+}
+
+static void haproxy_stop(const struct lb_stmt *global)
+{
+	const struct lb_stmt *s = lb_stmt_find(global, "hard-stop-after");
+
+	if (s)
+		lb_shared_drain(s, lb_haproxy_time(s, lb_stmt_word(s, 1)));
+	s = lb_stmt_find(global, "grace");
+	if (s)
+		lb_shared_limit(global->job->root, "shutdown_delay_ms", s,
+				lb_haproxy_time(s, lb_stmt_word(s, 1)), LB_HOUR);
 }
 
 static void haproxy_account_for_global(const struct lb_stmt *global)
@@ -67,6 +122,8 @@ static void haproxy_account_for_global(const struct lb_stmt *global)
 		if (lb_stmt_is(s, "maxconn") && rules && rules->count > 1)
 			lb_remark_note(s,
 				       "`maxconn` now holds for each rule, not for all together");
+		else if (lb_stmt_is(s, "lua-load*"))
+			haproxy_account_for_script(s);
 		else if (lb_stmt_is(s, GLOBAL_HARMLESS))
 			lb_remark_skip(s, NULL);
 		else if (!lb_stmt_is(s, GLOBAL_CARRIED))
@@ -112,12 +169,14 @@ static void haproxy_log(const struct lb_stmt *frontend)
 	}
 }
 
+/* Whether the section <s> is in <array>, or gives one of those its defaults. */
 static bool haproxy_is_in(const struct lb_array *array, const struct lb_stmt *s)
 {
 	lb_job_spend(s->job, array->count);
 	for (size_t i = 0; i < array->count; i++)
-		if (array->at[i] == s)
-			return true;
+		for (const struct lb_stmt *used = array->at[i]; used; used = used->inherits)
+			if (used == s)
+				return true;
 	return false;
 }
 
@@ -141,17 +200,20 @@ void lb_haproxy_translate(const struct lb_stmt *root)
 		}
 	}
 	job->rule = NULL;
+	haproxy_stop(lb_stmt_find(root, "global"));
 	lb_stmt_each (s, root) {
 		if (lb_stmt_is(s, "global"))
 			haproxy_account_for_global(s);
 		else if (lb_haproxy_is_health_port(s))
 			lb_haproxy_health_port(s);
-		else if (lb_stmt_is(s, "defaults") || haproxy_is_in(&used, s))
+		else if (haproxy_is_in(&used, s))
 			haproxy_account_for_proxy(s);
 		else if (lb_stmt_is(s, "log-forward|program"))
 			lb_remark_unknown(s);
 		else if (!lb_stmt_is(s, "resolvers"))
-			lb_remark_skip(s, lb_job_print(job, "%s %.60s", lb_stmt_word(s, 0),
-						       lb_stmt_word(s, 1)));
+			lb_remark_skip(s, s->words.count < 2 ? NULL
+							     : lb_job_print(job, "%s %.60s",
+									    lb_stmt_word(s, 0),
+									    lb_stmt_word(s, 1)));
 	}
 }

@@ -18,6 +18,8 @@
 /* Adds the sections of <source> to <root>, with their lines as statements. */
 void lb_haproxy_read(struct lb_stmt *root, const struct lb_source *source);
 void lb_haproxy_translate(const struct lb_stmt *root);
+/* Whether no client notices the line <s>, whichever section it is in. */
+bool lb_haproxy_is_harmless(const struct lb_stmt *s);
 
 /* --- haproxy/values.c ------------------------------------------------------------------------- */
 
@@ -32,7 +34,7 @@ const struct lb_stmt *lb_haproxy_option(const struct lb_stmt *proxy, const char 
 const char *lb_haproxy_value(const struct lb_stmt *s, const char *keyword);
 /* The last statement of `global` in <list>, for the configuration that <s> is in; or NULL. */
 const struct lb_stmt *lb_haproxy_global(const struct lb_stmt *s, const char *list);
-/* <path> with the folder that the statement <base> of `global` names. */
+/* <path> with the folder that the statement <base> of `global` (may be "") names. */
 const char *lb_haproxy_path(const struct lb_stmt *s, const char *base, const char *path);
 bool lb_haproxy_is_http(const struct lb_stmt *proxy);
 

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "tools/lb-import/haproxy/branches.h"
 #include "tools/lb-import/haproxy/haproxy.h"
 
 #define NAME_CHARACTERS "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_"
@@ -13,8 +14,7 @@ struct reader {
 	struct lb_stmt *line;
 	const char *at;
 	struct lb_buffer word;
-	unsigned int conditions; /* open `.if` */
-	unsigned int skip_from;  /* the level of the branch that is left out; 0: none */
+	struct lb_haproxy_branches branches;
 };
 
 static void haproxy_read_escape(struct reader *r, bool quoted)
@@ -36,10 +36,21 @@ static void haproxy_read_escape(struct reader *r, bool quoted)
 	r->at += 2;
 }
 
-/* $NAME, ${NAME} or ${NAME-default}. The file's own `setenv` and `presetenv` come first. */
+/* Adds the present <value> of a variable. With <split>, each space in it begins a new word. */
+static void haproxy_read_value(struct reader *r, const char *value, bool split)
+{
+	for (; *value; value++) {
+		if (!split || !isspace((unsigned char)*value))
+			lb_word_add_byte(&r->word, *value);
+		else if (!isspace((unsigned char)value[1]))
+			lb_job_push(r->word.job, &r->line->words, lb_buffer_take(&r->word));
+	}
+}
+
+/* $NAME, ${NAME}, ${NAME[*]} or ${NAME-default}. The file's `setenv` and `presetenv` come first. */
 static void haproxy_read_variable(struct reader *r)
 {
-	bool braces = r->at[1] == '{';
+	bool braces = r->at[1] == '{', split;
 	const char *name, *fallback = NULL;
 	const struct lb_stmt *set;
 	size_t size;
@@ -50,6 +61,8 @@ static void haproxy_read_variable(struct reader *r)
 		lb_stmt_fail(r->line, "a name must follow the $; write \\$ for a dollar sign");
 	name = lb_job_copy(r->word.job, r->at, size);
 	r->at += size;
+	split = braces && lb_word_after(r->at, "[*]");
+	r->at += split ? strlen("[*]") : 0;
 	if (braces && *r->at == '-') {
 		size = strcspn(++r->at, "}\n");
 		fallback = lb_job_copy(r->word.job, r->at, size);
@@ -58,6 +71,17 @@ static void haproxy_read_variable(struct reader *r)
 	if (braces && *r->at != '}')
 		lb_stmt_fail(r->line, "the variable %.60s lacks its }", name);
 	r->at += braces;
+	if (lb_stmt_is(r->line, ".if|.elif") ||
+	    (split && lb_haproxy_branches_count(&r->branches))) {
+		const char *value = lb_haproxy_getenv(r->root, r->line, name) ?: fallback;
+
+		if (split && !value)
+			lb_stmt_fail(r->line,
+				     "%.60s needs a value here: run lb-import with this variable",
+				     name);
+		haproxy_read_value(r, value ?: "", split);
+		return;
+	}
 	set = lb_stmt_named(lb_stmt_find(r->root, "global"), "setenv|presetenv", name);
 	if (set && (lb_stmt_is(set, "setenv") ||
 		    strpbrk(lb_stmt_word(set, 2), (char[]){LB_MARK, '}', '\0'})))
@@ -83,26 +107,6 @@ static void haproxy_read_word(struct reader *r)
 	if (quote)
 		lb_stmt_fail(r->line, "a quote is not closed");
 	lb_job_push(r->word.job, &r->line->words, lb_buffer_take(&r->word));
-}
-
-/* The conditions are about the program and its host, so only the first branch is read. */
-static void haproxy_read_directive(struct reader *r)
-{
-	if (lb_stmt_is(r->line, ".if")) {
-		r->conditions++;
-		if (!r->skip_from)
-			lb_remark_differs(r->line, "`.if` counts as true, and its other branches "
-						   "are left out");
-	} else if (lb_stmt_is(r->line, ".elif|.else|.endif") && !r->conditions) {
-		lb_stmt_fail(r->line, "%s without .if", lb_stmt_word(r->line, 0));
-	} else if (lb_stmt_is(r->line, ".elif|.else")) {
-		r->skip_from = r->skip_from ?: r->conditions;
-	} else if (lb_stmt_is(r->line, ".endif")) {
-		r->skip_from = r->skip_from == r->conditions ? 0 : r->skip_from;
-		r->conditions--;
-	} else {
-		lb_remark_skip(r->line, NULL);
-	}
 }
 
 /* A proxy inherits from the `defaults` that it names, or else from the last one. */
@@ -135,11 +139,12 @@ static void haproxy_read_section(struct reader *r)
 
 static void haproxy_read_dispatch(struct reader *r)
 {
-	if (lb_stmt_is(r->line, ".*"))
-		haproxy_read_directive(r);
-	else if (r->skip_from)
+	if (!lb_haproxy_branches_pass(&r->branches, r->line))
 		return;
-	else if (lb_stmt_is(r->line, LB_HAPROXY_SECTIONS))
+	/* Each option that this tool reads is off by default. */
+	if (lb_stmt_is(r->line, "default option"))
+		r->line->words.at[0] = lb_job_print(r->word.job, "no");
+	if (lb_stmt_is(r->line, LB_HAPROXY_SECTIONS))
 		haproxy_read_section(r);
 	else if (r->section)
 		lb_stmt_append(r->section, r->line);
@@ -151,7 +156,8 @@ static void haproxy_read_dispatch(struct reader *r)
 
 void lb_haproxy_read(struct lb_stmt *root, const struct lb_source *source)
 {
-	struct reader r = {.root = root, .at = source->text, .word.job = root->job};
+	struct reader r = {
+		.root = root, .at = source->text, .word.job = root->job, .branches.root = root};
 
 	for (uint32_t number = 1; *r.at; number++, r.at += !!*r.at) {
 		r.at += strspn(r.at, " \t");
@@ -163,6 +169,5 @@ void lb_haproxy_read(struct lb_stmt *root, const struct lb_source *source)
 		}
 		r.at = strchrnul(r.at, '\n');
 	}
-	if (r.conditions)
-		lb_stmt_fail(r.line, "an .if lacks its .endif");
+	lb_haproxy_branches_end(&r.branches);
 }

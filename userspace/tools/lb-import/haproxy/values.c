@@ -62,11 +62,26 @@ const struct lb_stmt *lb_haproxy_global(const struct lb_stmt *s, const char *lis
 	return lb_stmt_find(lb_stmt_find(s, "global"), list);
 }
 
+/* HAProxy reads a relative <path> of <s> from its working directory, or from `default-path`. */
+static const char *haproxy_default_path(const struct lb_stmt *s, const char *path)
+{
+	const struct lb_stmt *from = path[0] == '/' ? NULL : lb_haproxy_global(s, "default-path");
+
+	if (lb_stmt_is(from, "default-path origin"))
+		return lb_job_print(s->job, "%s/%s", lb_stmt_word(from, 2), path);
+	if (lb_stmt_is(from, "default-path parent"))
+		path = lb_job_print(s->job, "../%s", path);
+	else if (!lb_stmt_is(from, "default-path config"))
+		return path;
+	return lb_source_beside(s->job, s->file, path);
+}
+
 const char *lb_haproxy_path(const struct lb_stmt *s, const char *base, const char *path)
 {
 	const struct lb_stmt *folder = path[0] == '/' ? NULL : lb_haproxy_global(s, base);
 
-	return folder ? lb_job_print(s->job, "%s/%s", lb_stmt_word(folder, 1), path) : path;
+	return haproxy_default_path(
+		s, folder ? lb_job_print(s->job, "%s/%s", lb_stmt_word(folder, 1), path) : path);
 }
 
 bool lb_haproxy_is_http(const struct lb_stmt *proxy)
@@ -99,7 +114,8 @@ bool lb_haproxy_address(const struct lb_stmt *s, const char *word, struct lb_hap
 	const char *family = word, *colon = NULL, *at = strchr(word, '@');
 	size_t size;
 
-	if (word[0] == '/' || (at && !lb_word_among(word, "ipv4@*|ipv6@*|tcp*|udp*")))
+	if (word[0] == '/' ||
+	    (at && !lb_word_among(word, "ip@*|ipv4@*|ipv6@*|tcp*|udp*|stream+ip*")))
 		return false;
 	word = haproxy_expand(s, at ? at + 1 : word);
 	for (at = word; *at; at++)
@@ -113,7 +129,8 @@ bool lb_haproxy_address(const struct lb_stmt *s, const char *word, struct lb_hap
 		ret->host = lb_job_copy(s->job, word + 1, size - 2);
 	else
 		ret->host = lb_job_copy(s->job, word, size);
-	if (lb_word_among(family, "ipv6@*|tcp6@*") && (!size || !strcmp(ret->host, "*")))
+	if (lb_word_among(family, "ipv6@*|tcp6@*|udp6@*|stream+ipv6@*") &&
+	    (!size || !strcmp(ret->host, "*")))
 		ret->host = "::";
 	return true;
 }

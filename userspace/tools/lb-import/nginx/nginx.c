@@ -9,14 +9,15 @@
 
 #include "tools/lb-import/clients.h"
 #include "tools/lb-import/nginx/health_port.h"
-#include "tools/lb-import/source.h"
 
 #define MAIN_HARMLESS                                                                        \
 	"user|worker_*|error_log|pid|daemon|master_process|events|load_module|env|pcre_jit|" \
-	"timer_resolution|lock_file|thread_pool|ssl_engine|working_directory|debug_points"
+	"timer_resolution|lock_file|thread_pool|ssl_engine|working_directory|debug_points|"  \
+	"quic_bpf|ssl_object_cache_inheritable"
 #define CARRIED                                                                                   \
 	"listen|proxy_pass|upstream|server|map|set|allow|deny|access_log|resolver|limit_conn|"    \
-	"limit_conn_zone|set_real_ip_from|proxy_bind|proxy_connect_timeout|proxy_timeout|"        \
+	"limit_conn_zone|limit_conn_dry_run|set_real_ip_from|proxy_bind|proxy_connect_timeout|"   \
+	"proxy_timeout|"                                                                          \
 	"proxy_next_upstream*|proxy_protocol|proxy_protocol_timeout|proxy_responses|"             \
 	"proxy_requests|proxy_half_close|proxy_socket_keepalive|proxy_upload_rate|"               \
 	"proxy_download_rate|preread_timeout|ssl_preread|ssl_certificate|ssl_certificate_key|"    \
@@ -24,14 +25,20 @@
 	"ssl_client_certificate|ssl_trusted_certificate|ssl_verify_client|ssl_handshake_timeout|" \
 	"proxy_ssl|proxy_ssl_verify|proxy_ssl_trusted_certificate|proxy_ssl_crl|proxy_ssl_name|"  \
 	"proxy_ssl_server_name|proxy_ssl_certificate|proxy_ssl_certificate_key"
+/* `server_name` matters only among servers at one address, and verify.c reports those. */
 #define HARMLESS                                                                                 \
 	"log_format|error_log|open_log_file_cache|tcp_nodelay|proxy_buffer_size|status_zone|"    \
 	"preread_buffer_size|resolver_timeout|limit_conn_log_level|map_hash_*|variables_hash_*|" \
-	"server_names_hash_*|geo|split_clients|ssl_session_*|ssl_dhparam|ssl_verify_depth|"      \
+	"server_name*|geo|split_clients|ssl_session_*|ssl_dhparam|ssl_verify_depth|"             \
 	"ssl_prefer_server_ciphers|proxy_ssl_session_reuse|proxy_ssl_verify_depth|"              \
 	"proxy_ssl_protocols|proxy_ssl_ciphers|proxy_upstream_buffer|proxy_downstream_buffer"
-#define LISTEN_KINDS    "udp|ssl|proxy_protocol"
-#define LISTEN_HARMLESS "reuseport|bind|backlog=*|rcvbuf=*|sndbuf=*|fastopen=*|deferred"
+/* These belong to other modules, and only count or define what another directive would use. */
+#define MODULES_HARMLESS                                                                       \
+	"accounting*|server_traffic_status*|js_import|js_include|js_path|js_set|js_var|lua_*|" \
+	"log_by_lua*|geoip*|match"
+#define LISTEN_KINDS "udp|ssl|proxy_protocol"
+#define LISTEN_HARMLESS \
+	"reuseport|bind|backlog=*|rcvbuf=*|sndbuf=*|deferred|default_server|accept_filter=*"
 
 static void nginx_listen(struct lb_node *rule, const struct lb_stmt *s)
 {
@@ -42,13 +49,15 @@ static void nginx_listen(struct lb_node *rule, const struct lb_stmt *s)
 
 		if (lb_word_among(option, LISTEN_HARMLESS))
 			lb_remark_skip(s, option);
+		else if (lb_word_after(option, "fastopen="))
+			lb_shared_fast_open(s, option);
 		else if (!lb_word_among(option,
 					LISTEN_KINDS "|ipv6only=on|ipv6only=off|so_keepalive=*"))
 			lb_remark_differs(s, "`%.60s` has no counterpart and is left out", option);
 	}
 	if (lb_word_after(word, "unix:")) {
-		lb_remark_differs(s,
-				  "this address is left out: a rule listens only on IP addresses");
+		lb_remark_outage(s,
+				 "this address is left out: a rule listens only on IP addresses");
 		return;
 	}
 	if (colon && word[0] == '[' && colon[-1] == ']')
@@ -101,13 +110,28 @@ static bool nginx_zone_is_shared(const struct lb_stmt *server, const char *name)
 	return false;
 }
 
+static bool nginx_has_several_ports(const struct lb_node *addresses)
+{
+	lb_node_each (address, addresses) {
+		const char *ports = strrchr(address->text, ':') ?: "";
+
+		if (strchr(ports, '-') ||
+		    strcmp(ports, strrchr(addresses->first->text, ':') ?: "") != 0)
+			return true;
+	}
+	return false;
+}
+
 static void nginx_connection_limits(struct lb_node *rule, const struct lb_stmt *server)
 {
 	const struct lb_stmt *holder = lb_stmt_holder(server, "limit_conn");
-	const struct lb_node *addresses = lb_node_get(rule, "listen");
+	const struct lb_node *addresses = lb_node_get(rule, "listen"), *earlier;
 
+	if (lb_nginx_is_on(server, "limit_conn_dry_run"))
+		return;
 	lb_stmt_each (s, holder) {
-		const char *zone = lb_stmt_word(s, 1), *key;
+		const char *zone = lb_stmt_word(s, 1), *key, *path;
+		uint64_t limit;
 		bool of_client;
 
 		if (!lb_stmt_is(s, "limit_conn"))
@@ -115,19 +139,21 @@ static void nginx_connection_limits(struct lb_node *rule, const struct lb_stmt *
 		key = nginx_key_of_zone(server->parent, zone);
 		of_client = lb_word_among(key, "$binary_remote_addr|$remote_addr");
 		if (!of_client && strcmp(key, "$server_port")) {
-			lb_remark_differs(
+			lb_remark_security(
 				s, "this limit is left out: its key is not the client's address");
 			continue;
 		}
-		lb_node_number(rule, of_client ? "client_connection_limit" : "max_connections",
-			       lb_stmt_number(s, lb_stmt_word(s, 2)))
-			->from = s;
-		if (!of_client && addresses && addresses->count > 1)
-			lb_remark_differs(
-				s, "this limit now holds for all ports of the rule together");
+		path = of_client ? "client_connection_limit" : "max_connections";
+		earlier = lb_node_get(rule, path);
+		limit = lb_stmt_number(s, lb_stmt_word(s, 2));
+		if (!earlier || limit < lb_stmt_number(s, earlier->text))
+			lb_node_number(rule, path, limit)->from = s;
+		if (!of_client && nginx_has_several_ports(addresses))
+			lb_remark_outage(s,
+					 "this limit now holds for all ports of the rule together");
 		if (of_client && nginx_zone_is_shared(server, zone))
-			lb_remark_differs(s,
-					  "each rule now counts a client's connections by itself");
+			lb_remark_security(s,
+					   "each rule now counts a client's connections by itself");
 	}
 }
 
@@ -148,7 +174,19 @@ static void nginx_rate(struct lb_node *rule, const struct lb_stmt *s, const char
 				  : strchr("kK", *unit) ? "KiB"
 							: "MiB"))
 		->from = s;
-	lb_remark_differs(s, "this rate now holds for all connections of a client together");
+	lb_remark_timing(s, "this rate now holds for all connections of a client together");
+}
+
+/* Whether the client's address selects a route or a backend in or below <node>. */
+static bool nginx_reads_client_address(const struct lb_node *node)
+{
+	if (node->key && (!strcmp(node->key, "clients") ||
+			  (!strcmp(node->key, "balance") && !strcmp(node->text, "source_hash"))))
+		return true;
+	lb_node_each (child, node)
+		if (nginx_reads_client_address(child))
+			return true;
+	return false;
 }
 
 /* Without `set_real_ip_from`, nginx reads the header but goes on using the proxy's address. */
@@ -156,21 +194,25 @@ static void nginx_accept_header(struct lb_node *rule, const struct lb_stmt *serv
 				const struct lb_stmt *listen)
 {
 	const struct lb_stmt *holder = lb_stmt_holder(server, "set_real_ip_from");
+	const struct lb_node *addresses = lb_node_get(rule, "listen");
 
 	lb_stmt_each (s, holder)
-		if (lb_stmt_is(s, "set_real_ip_from") && strcmp(lb_stmt_word(s, 1), "unix:")) {
+		if (lb_stmt_is(s, "set_real_ip_from") && strcmp(lb_stmt_word(s, 1), "unix:"))
 			lb_node_text(rule, "accept_proxy_protocol[]", lb_stmt_word(s, 1))->from = s;
-			if (!lb_word_among(lb_stmt_word(s, 1), "0.0.0.0/0|::/0"))
-				lb_remark_differs(
+	if (lb_node_get(rule, "accept_proxy_protocol")) {
+		lb_node_each (address, addresses)
+			if (!lb_stmt_named(holder, "set_real_ip_from",
+					   address->text[0] == '[' ? "::/0" : "0.0.0.0/0"))
+				lb_remark_outage(
 					listen,
 					"only the proxies of `set_real_ip_from` can connect now");
-		}
-	if (!lb_node_get(rule, "accept_proxy_protocol")) {
+	} else {
 		lb_node_text(rule, "accept_proxy_protocol[]", "0.0.0.0/0");
 		lb_node_text(rule, "accept_proxy_protocol[]", "::/0");
-		if (lb_stmt_setting(server, "allow|deny|limit_conn|proxy_protocol on"))
-			lb_remark_differs(listen, "the header now names the client; list the "
-						  "proxies in `accept_proxy_protocol`");
+		if (lb_stmt_setting(server, "allow|deny|limit_conn|proxy_bind $remote_addr*") ||
+		    lb_nginx_is_on(server, "proxy_protocol") || nginx_reads_client_address(rule))
+			lb_remark_security(listen, "the header now names the client; list the "
+						   "proxies in `accept_proxy_protocol`");
 	}
 	if (!lb_node_get(rule, "timeouts.handshake_ms"))
 		lb_nginx_set_time(rule, "timeouts.handshake_ms", server, "proxy_protocol_timeout",
@@ -186,6 +228,8 @@ static void nginx_source(struct lb_node *rule, const struct lb_stmt *s)
 	if (lb_word_among(address, "$remote_addr|$remote_addr:$remote_port") &&
 	    lb_stmt_search(s, 2, "transparent"))
 		lb_shared_client_source(rule, s);
+	else if (lb_stmt_search(s, 2, "transparent"))
+		lb_remark_differs(s, "`transparent` is left out: it works only with $remote_addr");
 	else
 		lb_node_text(rule, "source", address)->from = s;
 }
@@ -217,9 +261,9 @@ static void nginx_udp(struct lb_node *rule, const struct lb_stmt *server)
 	if (lb_node_get(rule, "passive_health") && nginx_expects_answers(server) && count != 1)
 		lb_node_word(rule, "on_down", "keep");
 	if (lb_nginx_is_on(server, "proxy_protocol"))
-		lb_remark_differs(lb_stmt_setting(server, "proxy_protocol"),
-				  "datagrams get no PROXY header of version 1; add "
-				  "`proxy_protocol: v2` if the servers read version 2");
+		lb_remark_outage(lb_stmt_setting(server, "proxy_protocol"),
+				 "datagrams get no PROXY header of version 1; add "
+				 "`proxy_protocol: v2` if the servers read version 2");
 }
 
 static void nginx_tcp(struct lb_node *rule, const struct lb_stmt *server,
@@ -315,8 +359,8 @@ static void nginx_rule(const struct lb_stmt *server, const struct lb_stmt *liste
 	else if (pass)
 		lb_nginx_upstream(rule, server, pass, lb_stmt_word(pass, 1));
 	if (!lb_node_get(rule, "backends") && !lb_node_get(rule, "sni")) {
-		lb_remark_differs(server,
-				  "this server is left out: no client of it reaches a backend");
+		lb_remark_outage(server,
+				 "this server is left out: no client of it reaches a backend");
 		lb_node_move(rule, NULL);
 		return;
 	}
@@ -342,7 +386,7 @@ static void nginx_account_for(const struct lb_stmt *block)
 	lb_stmt_each (s, block) {
 		if (lb_stmt_is(s, CARRIED))
 			continue;
-		if (lb_stmt_is(s, HARMLESS))
+		if (lb_stmt_is(s, HARMLESS "|" MODULES_HARMLESS))
 			lb_remark_skip(s, NULL);
 		else
 			lb_remark_unknown(s);
@@ -364,33 +408,17 @@ static void nginx_stream(const struct lb_stmt *stream)
 			nginx_rule(server, s);
 		}
 		if (!done)
-			lb_remark_differs(server, "this server is left out: it has no `listen`");
+			lb_remark_outage(server, "this server is left out: it has no `listen`");
 		nginx_account_for(server);
 		server->job->rule = NULL;
 	}
 	nginx_account_for(stream);
 }
 
-/* Whether `mail` has servers, or `http` includes files that may have some. */
-static bool nginx_has_sites(const struct lb_stmt *block)
-{
-	lb_stmt_each (s, block) {
-		const char *path = lb_stmt_word(s, 1);
-
-		if (lb_stmt_is(s, "server") && !lb_stmt_is(block, "http"))
-			return true;
-		if (!lb_stmt_is(s, "include") || strstr(path, "mime.types"))
-			continue;
-		path = lb_source_beside(s->job, s->job->root->from->file, path);
-		if (!strchr(path, '*') || lb_source_glob(s, path).count)
-			return true;
-		lb_remark_note(s, "%s matches no file on this host", path);
-	}
-	return false;
-}
-
 void lb_nginx_translate(const struct lb_stmt *root)
 {
+	const struct lb_stmt *stop = lb_stmt_find(root, "worker_shutdown_timeout");
+
 	if (!lb_stmt_find(root, "stream|http|events|mail")) {
 		nginx_stream(root);
 		return;
@@ -400,12 +428,17 @@ void lb_nginx_translate(const struct lb_stmt *root)
 			lb_nginx_health_ports(s);
 		if (lb_stmt_is(s, "stream"))
 			nginx_stream(s);
-		else if (lb_stmt_is(s, "http|mail") && nginx_has_sites(s))
-			lb_remark_differs(s, "`%s` is left out: keep nginx running for its servers",
-					  lb_stmt_word(s, 0));
+		else if (lb_stmt_is(s, "mail") && lb_stmt_find(s, "server"))
+			lb_remark_outage(s, "`%s` is left out: keep nginx running for its servers",
+					 lb_stmt_word(s, 0));
+		else if (s == stop)
+			continue;
 		else if (lb_stmt_is(s, MAIN_HARMLESS "|http|mail"))
 			lb_remark_skip(s, NULL);
 		else
 			lb_remark_unknown(s);
 	}
+	/* For nginx, 0 is no limit. */
+	if (stop && lb_nginx_time(stop, lb_stmt_word(stop, 1)))
+		lb_shared_drain(stop, lb_nginx_time(stop, lb_stmt_word(stop, 1)));
 }

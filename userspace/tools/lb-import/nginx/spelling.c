@@ -10,7 +10,7 @@
 
 #define SWITCHES                                                                                  \
 	"proxy_protocol|proxy_half_close|proxy_socket_keepalive|proxy_next_upstream|ssl_preread|" \
-	"ssl_session_tickets|proxy_ssl|proxy_ssl_verify|proxy_ssl_server_name"
+	"limit_conn_dry_run|ssl_session_tickets|proxy_ssl|proxy_ssl_verify|proxy_ssl_server_name"
 #define WITH_VARIABLES "proxy_pass|proxy_bind|map|set|hash|limit_conn_zone"
 
 /* The values that <s> may have; NULL: it is no choice among words. */

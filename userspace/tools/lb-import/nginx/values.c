@@ -70,5 +70,5 @@ void lb_nginx_set_file(struct lb_node *map, const char *path, const struct lb_st
 		lb_remark_differs(
 			s,
 			"a file name cannot have variables: list the files in `tls.certificates`");
-	lb_node_text(map, path, lb_source_beside(s->job, s->job->root->from->file, file))->from = s;
+	lb_node_text(map, path, lb_source_beside(s->job, s->job->main_file, file))->from = s;
 }

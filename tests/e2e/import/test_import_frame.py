@@ -1,0 +1,177 @@
+# SPDX-License-Identifier: MIT
+"""What lb-import does for a whole file: listeners, folders, conditions, `defaults` and ranks."""
+import re
+import subprocess
+
+import pytest
+import yaml
+
+from lbtest.compared import IMPORTER
+
+DAEMON = IMPORTER.with_name("layer4-lb")
+
+
+def listen(name, *lines):
+    return "\n ".join([f"listen {name}", *lines, "server s 10.0.0.1:80\n"])
+
+
+def server(*lines):
+    return "server { " + "".join(f"{line}; " for line in lines) + "proxy_pass 10.0.0.1:80; }\n"
+
+
+@pytest.fixture
+def run(tmp_path):
+    """Writes <files>, and runs a command among them in a network with the given sysctls."""
+    def call(files, *words, sysctls=(), **more):
+        for name, text in files.items():
+            (tmp_path / name).parent.mkdir(exist_ok=True, parents=True)
+            (tmp_path / name).write_text(text)
+        script = "".join(f"echo {v} >/proc/sys/net/{name}; " for name, v in sysctls) + 'exec "$@"'
+        return subprocess.run(["unshare", "-rn", "sh", "-ec", script, "sh", *words], cwd=tmp_path,
+                              text=True, capture_output=True, timeout=60, check=False, **more)
+    return call
+
+
+@pytest.fixture
+def rules(run):
+    """The rules of a file that imports without a difference."""
+    def call(text, **more):
+        done = run({"original": text}, IMPORTER, "original", **more)
+        assert done.returncode == 0, done.stderr
+        return yaml.safe_load(done.stdout)["rules"]
+    return call
+
+
+ANY4, ANY6 = "0.0.0.0:443", "[::]:443"
+LISTENERS = {
+    "both families": (listen("a", "bind *:443", "bind :::443"), [[ANY4, ANY6]]),
+    "v4v6 first": (listen("a", "bind :::443 v4v6", "bind :443"), [[ANY6, ANY4]]),
+    "two frontends": (listen("a", "bind :::443") + listen("b", "bind :443"), [ANY6, ANY4]),
+    "a port of a range": (listen("a", "bind :::442-445") + listen("b", "bind :443"),
+                          [["0.0.0.0:442", "[::]:442-445", "0.0.0.0:444-445"], ANY4]),
+    "one address beside all": (listen("a", "bind 127.0.0.1:443,:443", "bind *:443"), [ANY4]),
+    "old syntax": ("listen a 10.0.0.9:443\n server s 10.0.0.1:80\n", ["10.0.0.9:443"]),
+    "name": (listen("a", "bind lb.example:443"), ["lb.example:443"]),
+    "localhost": (listen("a", "bind localhost:443"), [["127.0.0.1:443", "[::1]:443"]]),
+    "nginx": (server("listen [::]:443 ipv6only=off", "listen 443 udp"), [[ANY4, ANY6], ANY4]),
+    "nginx with a name": (server("listen lb:443 default_server", "server_name a"), ["lb:443"]),
+}
+
+
+@pytest.mark.parametrize("case", LISTENERS)
+def test_each_address_gets_the_listener_that_had_its_clients(rules, case):
+    text, addresses = LISTENERS[case]
+    assert [rule["listen"] for rule in rules(text)] == addresses
+
+
+def test_the_sysctls_that_the_original_follows_are_read(run, rules):
+    only = [("ipv6/bindv6only", 1)]
+    assert rules(listen("a", "bind :::443"), sysctls=only)[0]["listen"] == ANY6
+    assert rules(listen("a", "bind :::443 v4v6"), sysctls=only)[0]["listen"] == [ANY4, ANY6]
+    fast = {"h.cfg": listen("a", "bind :443 tfo")}
+    assert [run(fast, IMPORTER, "h.cfg", sysctls=[("ipv4/tcp_fastopen", bits)]).returncode
+            for bits in (1, 3)] == [0, 2]
+
+
+@pytest.mark.parametrize("text", [listen("a", "bind :9090-9091"),
+                                  listen("a", "bind :80", "server t localhost:9091")])
+def test_the_metrics_leave_a_port_that_the_original_needs(run, text):
+    done = run({"h.cfg": text}, IMPORTER, "h.cfg")
+    assert done.returncode == 0
+    assert yaml.safe_load(done.stdout)["admin"]["metrics"] == "127.0.0.1:9092"
+
+
+def test_two_imports_with_the_same_names_share_nothing(run):
+    files = {"lb.yaml": "include: conf.d\n"}
+    for n in (1, 2):
+        sticky = ["stick on src table a", "server t 10.0.0.2:80", f"log 127.0.0.{n} local0"]
+        text = ("global\n maxconn 100\n grace 1s\n"
+                + listen("a", f"bind 10.0.0.{n + 8}:80", "stick-table type ip size 1k", *sticky)
+                + listen("b", f"bind :{n}", *sticky)
+                + f"listen health\n bind :808{n}\n mode http\n monitor-uri /\n"
+                  " monitor fail if { nbsrv(a) lt 1 }\n")
+        done = run({"h.cfg": text}, IMPORTER, "--no-defaults", "h.cfg")
+        assert done.returncode == 0, done.stderr
+        assert f'access_log: {{path: "udp://127.0.0.{n}:514"' in done.stderr
+        files[f"conf.d/{n}.yaml"] = done.stdout
+    done = run(files, DAEMON, "--print-config", "--config", "lb.yaml")
+    assert done.returncode == 0, done.stderr
+    config = yaml.safe_load(done.stdout)
+    assert [r["name"] for r in config["rules"]] == ["a-10.0.0.9-80", "b-1", "a-10.0.0.10-80", "b-2"]
+    tables = [r["sticky"]["table"] for r in config["rules"]]
+    assert tables[0] == tables[1] != tables[2] == tables[3]
+    assert [port["paths"][0]["needs"][0]["rules"] for port in config["health_ports"]] == [
+        ["a-10.0.0.9-80"], ["a-10.0.0.10-80"]]
+
+
+FOLDERS = {
+    "haproxy": ("d*", {"d*/1.cfg": "# empty\n", "d*/3.cfg": listen("b", "bind :2"),
+                       "d*/2.cfg": listen("a", "bind :1"), "d*/4.cfg.old": listen("c", "bind :3"),
+                       "d*/.5.cfg": listen("d", "bind :4"), "d*/6.cfg/a": ""}),
+    "main file": ("n/", {"n/nginx.conf": "include modules-enabled/*; include no-modules.conf;",
+                         "n/modules-enabled/a": "stream { include s/*; }", "n/other.conf": "}",
+                         "n/s/a": server("listen 1") + server("listen 2")}),
+    "fragments": ("n/s", {"n/nginx.conf": "", "n/port": "listen 1;",
+                          "n/s/a.conf": server("include port"), "n/s/b.conf": server("listen 2")}),
+}
+
+
+@pytest.mark.parametrize("case", FOLDERS)
+def test_a_folder_gives_the_files_that_the_original_reads(run, case):
+    folder, files = FOLDERS[case]
+    done = run(files, IMPORTER, folder)
+    assert done.returncode == 0, done.stderr
+    assert [r["listen"] for r in yaml.safe_load(done.stdout)["rules"]] == ["0.0.0.0:1", "0.0.0.0:2"]
+
+
+@pytest.mark.parametrize(("included", "code"), [
+    ({"more": "gzip on;"}, 0), ({"more": "server { listen 81; root /srv; }"}, 2), ({}, 2)])
+def test_an_include_in_http_counts_if_it_may_have_servers(run, included, code):
+    main = "http { include mime.types; include more; }\nstream {" + server("listen 80") + "}"
+    assert run({"n.conf": main, **included}, IMPORTER, "n.conf").returncode == code
+
+
+CONDITIONS = ['defined(A)', '!defined(B)', 'defined(OWN)', '"$A"', '"$B"', '0', '!(0 || 1)',
+              'streq("$A",1) && strneq("$OWN",x)', '0 && 1 || 1', '1 || 1 && 0', 'streq("$A", 1)',
+              'version_atleast(2.4)', '0 && feature(QUIC)', 'streq("${B-x}",x)']
+
+
+@pytest.mark.parametrize("condition", CONDITIONS)
+def test_a_condition_takes_the_branch_that_haproxy_takes(run, rules, condition):
+    env = {"A": "1", "PATH": "/usr/sbin:/usr/bin:/bin"}
+    text = ("global\n setenv OWN y\n" + listen("a", "bind :80")
+            + f".if 0\n.if 1\n retries 3\n.endif\n.elif {condition}\n.notice taken\n retries 1\n"
+              ".else\n retries 2\n.endif\n")
+    retries = rules(text, env=env)[0]["retries"]
+    original = run({}, "haproxy", "-c", "-f", "original", env=env)
+    assert original.returncode == 0, original.stderr
+    assert retries == (1 if "taken" in original.stderr else 2)
+
+
+@pytest.mark.parametrize(("line", "code"), [("option tcplog", 0), ("retries 1", 2)])
+def test_a_guess_about_haproxy_counts_if_clients_notice_its_lines(run, line, code):
+    text = listen("a", "bind :80", ".if version_before(3.0)", line, ".endif")
+    assert run({"h.cfg": text}, IMPORTER, "h.cfg").returncode == code
+
+
+def test_a_variable_can_stand_for_several_words(rules):
+    text = listen("a", "bind :80", 'server t 10.0.0.2:80 "${MORE[*]}"')
+    backend = rules(text, env={"MORE": "weight  3", "PATH": "/usr/bin:/bin"})[0]["backends"][0]
+    assert backend["weight"] == 3
+
+
+@pytest.mark.parametrize(("script", "code"), [
+    ({"a.lua": "core.register_service()"}, 0), ({"a.lua": "core.register_task()"}, 2), ({}, 2)])
+def test_a_script_counts_if_it_may_act_by_itself(run, script, code):
+    text = "global\n lua-load a.lua\n" + listen("a", "bind :80")
+    assert run({"h.cfg": text, **script}, IMPORTER, "h.cfg").returncode == code
+
+
+def test_the_worst_remark_comes_first_and_each_names_its_directive(run):
+    text = listen("a", "bind :80", "option tcplog", "rate-limit sessions 5", "option nolinger",
+                  "option transparent", "bind fd@3", "bind :81 interface eth0")
+    done = run({"h.cfg": text}, IMPORTER, "h.cfg")
+    assert re.findall(r"differs: `(.*?)`.* \[(\w+)\]$", done.stderr, re.M) == [
+        ("bind", "security"), ("bind", "outage"), ("option transparent", "routing"),
+        ("option nolinger", "other"), ("rate-limit sessions", "timing")]
+    assert ": note: " in done.stderr.splitlines()[-1]
