@@ -51,6 +51,7 @@ LISTENERS = {
                           [["0.0.0.0:442", "[::]:442-445", "0.0.0.0:444-445"], ANY4]),
     "one address beside all": (listen("a", "bind 127.0.0.1:443,:443", "bind *:443"), [ANY4]),
     "old syntax": ("listen a 10.0.0.9:443\n server s 10.0.0.1:80\n", ["10.0.0.9:443"]),
+    "zero": (listen("a", "bind 0:443"), [ANY4]),
     "name": (listen("a", "bind lb.example:443"), ["lb.example:443"]),
     "localhost": (listen("a", "bind localhost:443"), [["127.0.0.1:443", "[::1]:443"]]),
     "nginx": (server("listen [::]:443 ipv6only=off", "listen 443 udp"), [[ANY4, ANY6], ANY4]),

@@ -129,6 +129,8 @@ bool lb_haproxy_address(const struct lb_stmt *s, const char *word, struct lb_hap
 		ret->host = lb_job_copy(s->job, word + 1, size - 2);
 	else
 		ret->host = lb_job_copy(s->job, word, size);
+	if (!strcmp(ret->host, "0"))
+		ret->host = "0.0.0.0";
 	if (lb_word_among(family, "ipv6@*|tcp6@*|udp6@*|stream+ipv6@*") &&
 	    (!size || !strcmp(ret->host, "*")))
 		ret->host = "::";
