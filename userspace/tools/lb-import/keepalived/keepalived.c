@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "config/prefix.h"
+#include "tools/lb-import/host.h"
 
 #define TIMING "delay_loop|connect_timeout|retry|delay_before_retry|alpha|virtualhost"
 #define VIRTUAL_CARRIED                                                               \
@@ -184,7 +185,8 @@ static void keepalived_name_inhibited(const struct lb_node *rule, const struct l
 	    !lb_stmt_find(block, "sh-fallback|mh-fallback"))
 		lb_remark_routing(scheduler, "the clients of a failed server now get another one; "
 					     "with `inhibit_on_failure`, IPVS refuses them");
-	if (lb_node_get(rule, "sticky"))
+	if (lb_node_get(rule, "sticky") &&
+	    !lb_host_sysctl(block->job, "net/ipv4/vs/expire_quiescent_template", 0))
 		lb_remark_routing(lb_stmt_find(block, "persistence_timeout"),
 				  "clients now leave a failed server; with `inhibit_on_failure` "
 				  "they stay, unless net.ipv4.vs.expire_quiescent_template is set");
