@@ -167,6 +167,18 @@ def test_a_burst_waits_for_a_full_backlog(net, daemon, listen):
         assert d.wait_flows(1, skip=100)[0]["reason"] == "connect_timeout"
 
 
+def test_a_full_backlog_does_not_hold_a_client_that_has_another_backend(net, daemon, listen):
+    _, other = listen("\0stuck", backlog=0), listen("\0other")
+    d = daemon(config(["unix:@stuck", "unix:@other"], balance="first",
+                      timeouts={"connect_ms": 600000})).start()
+    with net.call(LB, socket.socket, socket.AF_UNIX) as first:
+        first.connect("\0stuck")
+        with connect(net) as client, accept(other) as conn:
+            exchange(client, conn)
+    assert d.wait_flows(1)[0]["failed"] == "unix:@stuck:EBUSY"
+    assert d.metric("l4lb_backend_connect_failures_total") == 0
+
+
 def test_failures_lead_to_the_next_backend_and_a_new_socket_is_found(net, daemon, home, listen):
     names = [f"unix:{home}/{name}" for name in ("missing", "closed", "private", "link")]
     listen(home / "closed").close()

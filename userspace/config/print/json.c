@@ -26,7 +26,7 @@ static const char *const patterns[] = {
 	[LB_SCHEMA_HEX] = "^ *([0-9A-Fa-f]{2} *)+$",
 	[LB_SCHEMA_ENDPOINT] = "^(" IPV6 "|[0-9A-Za-z_][0-9A-Za-z._-]*):" PORT "$",
 	[LB_SCHEMA_BACKEND] = "^((" IPV6 "|[0-9A-Za-z_][0-9A-Za-z._-]*)(:" PORT ")?"
-			      "|[0-9a-z-]+/[0-9a-z-]+:[0-9a-z-]+)$",
+			      "|[0-9a-z-]+/[0-9a-z-]+:[0-9a-z-]+|unix:[/@][^ ]+)$",
 	[LB_SCHEMA_ADDRESS] = "^(" IPV6 "|[0-9.]*):" PORT "$",
 	[LB_SCHEMA_LISTEN] = "^(" IPV6 "|[0-9A-Za-z._-]*):" PORT "(-" PORT ")?$",
 	[LB_SCHEMA_HOST] = "^[0-9A-Fa-f:.]+$",

@@ -16,7 +16,7 @@ static const char *const fixed[] = {
 	[LB_SCHEMA_ENDPOINT] = "host:port or [IPv6]:port, with a port from 1 to 65535",
 	[LB_SCHEMA_BACKEND] =
 		("host:port or [IPv6]:port, with a port from 1 to 65535 or none; the name of SRV "
-		 "records; or a service, NAMESPACE/NAME:PORT"),
+		 "records; a service, NAMESPACE/NAME:PORT; or unix:/PATH"),
 	[LB_SCHEMA_ADDRESS] = "IPv4:port or [IPv6]:port, with a port from 1 to 65535",
 	[LB_SCHEMA_LISTEN] =
 		("host:port or [IPv6]:port, with a port from 1 to 65535 or a range like "

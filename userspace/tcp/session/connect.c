@@ -40,6 +40,8 @@
 #define HELD_MS 5u
 /* Stands for a wait without a time limit. */
 #define ENDLESS_MS (365 * 24 * 3600 * 1000ull)
+/* Time for which a client waits for the backlog of a unix socket, if it has another backend. */
+#define BACKLOG_MS 100u
 /* The error for a backend that no address can be used for. No connect(2) of TCP returns it. */
 #define NO_SOURCE EDESTADDRREQ
 
@@ -136,7 +138,8 @@ static void connect_backend_drop(struct lb_session *s, bool own_fault)
 
 /*
  * The backlog of a unix socket is full. TCP would repeat its SYN, so the session repeats its
- * connect, without a socket meanwhile. Returns 0, or -ETIMEDOUT when the try has had its time.
+ * connect, without a socket meanwhile. Returns 0; -ETIMEDOUT when the try has had its time; or
+ * -EBUSY when another backend may serve the client sooner.
  */
 static int connect_await_backlog(struct lb_session *s)
 {
@@ -145,6 +148,8 @@ static int connect_await_backlog(struct lb_session *s)
 
 	if (waited_ms >= s->served_by->config->timeouts.connect_ms)
 		return -ETIMEDOUT;
+	if (waited_ms >= BACKLOG_MS && lb_plan_has_other(s))
+		return -EBUSY;
 	lb_timer_start(loop, &s->timer, lb_unix_pause_ms(waited_ms, now_ns ^ (uintptr_t)s));
 	return 0;
 }
@@ -241,10 +246,10 @@ static enum lb_step connect_on_start_failed(struct lb_session *s, int err)
 	}
 	/*
 	 * If no local port is left towards this backend, another backend may still be reachable.
-	 * The backend is not to blame for that.
+	 * The backend is not to blame for that, nor has it failed if it is only busy.
 	 */
 	connect_note_error(s, -err);
-	connect_backend_drop(s, lb_is_own_shortage(err) || err == -EADDRNOTAVAIL);
+	connect_backend_drop(s, lb_is_own_shortage(err) || err == -EADDRNOTAVAIL || err == -EBUSY);
 	s->reason = err == -EADDRNOTAVAIL ? LB_REASON_NO_PORT
 		    : err == -ETIMEDOUT   ? LB_REASON_CONNECT_TIMEOUT
 					  : LB_REASON_CONNECT_FAILED;

@@ -431,6 +431,16 @@ bool lb_plan_give_up_waiting(struct lb_session *s)
 	return true;
 }
 
+bool lb_plan_has_other(const struct lb_session *s)
+{
+	const struct lb_rule_config *config = s->served_by->config;
+	const struct lb_select_ask ask = plan_ask_of(s);
+
+	return config->redispatch && !s->sticky && config->balance != LB_BALANCE_SOURCE_HASH &&
+	       plan_retried(s) < config->retries &&
+	       lb_select_accepts_any(s->served_by->select, &ask);
+}
+
 uint64_t lb_plan_round_ms(const struct lb_session *s)
 {
 	bool has_rounds = s->plan.phase == LB_PLAN_RETRIES && !plan_tries_each(s);

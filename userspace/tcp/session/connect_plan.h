@@ -70,6 +70,8 @@ int lb_plan_note_try(struct lb_plan *p, uint64_t id);
  * lb_plan_next(), and false if it is to close.
  */
 bool lb_plan_give_up_waiting(struct lb_session *s);
+/* Whether <s> could leave its try for a backend that it has not tried, and lose no affinity. */
+bool lb_plan_has_other(const struct lb_session *s);
 /* Returns after how long <s>, which is in the queue, may begin a new round; 0: it may not. */
 uint64_t lb_plan_round_ms(const struct lb_session *s);
 

@@ -359,7 +359,7 @@ void lb_carrier_end_bypass(struct lb_pair *p);
  * LB_WHY_NONE. To be called before the pair is carried.
  */
 void lb_carrier_keep_off(struct lb_pair *p, enum lb_carrier_id path, enum lb_why why);
-/* The backend's leg has connected to <backend>. With a unix socket, the pair stays in the daemon. */
+/* The backend's leg has connected to <backend>. A unix socket keeps the pair in the daemon. */
 void lb_carrier_note_backend(struct lb_pair *p, const struct lb_addr *backend);
 /* Gives the pair to <carrier> for good, because a leg speaks TLS. Right after lb_carrier_init(). */
 void lb_carrier_fix(struct lb_pair *p, const struct lb_carrier *carrier);
