@@ -61,7 +61,7 @@ rules:
       - {name: one, addr: "10.0.0.1:443"}
       - {name: two, addr: "10.0.0.2:443", check: {address: "10.9.0.2", port: 8443, tls: false}}
     health_check:
-      tls_settings: {ignore_verify: true}
+      tls_settings: {ignore_verify: true, send_name: none, min_version: 1.0}
       tls: true
       interval_ms: 2s
       fast_interval_ms: 2s

@@ -1,4 +1,4 @@
-# Imported from original, with 19 differences. `man lb-import` says what differs for every file.
+# Imported from original, with 15 differences. `man lb-import` says what differs for every file.
 # original:10: differs: `http-request` has no counterpart and is left out [security]
 # original:9: differs: `bind`: /run/web.sock is left out: a rule listens only on IP addresses
 #   [outage]
@@ -7,8 +7,6 @@
 #   [IPv6]:port, with a port from 1 to 65535 or a range like 8000-8010 [outage]
 # original:2: differs: `maxconnrate` has no counterpart and is left out [timing]
 # original:31: note: `.if`: the output is for an environment in which MORE is not set
-# original:4: note: left out, because clients do not notice it: no-sslv3 (line 4),
-#   ssl-default-server-options (4)
 
 defaults:
   timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0}
@@ -59,21 +57,20 @@ rules:
     health_check: {interval_ms: 2s, fast_interval_ms: 2s, timeout_ms: 2s, fall: 500}
     rate_limit: {connections_per_second: 20, burst: 200}
 
-  # original:3: differs: `ssl-default-bind-options`: the option `ssl-max-ver` has no counterpart and
-  #   is left out [other]
-  # original:3: differs: `ssl-default-bind-options`: the option `strict-sni` has no counterpart and
-  #   is left out [other]
-  # original:4: differs: `ssl-default-server-options`: the option `no-tlsv13` has no counterpart and
-  #   is left out [other]
   # original:39: differs: `server`: the option `maxqueue` has no counterpart and is left out [other]
-  # original:39: differs: `server`: the option `ssl-min-ver` has no counterpart and is left out
-  #   [other]
   # original:39: note: `server`: HAProxy ignores what follows an empty word, so it is left out
   - name: secure
     listen: "0.0.0.0:443"
-    tls: {cert: /etc/ssl/a.pem}
+    tls:
+      cert: /etc/ssl/a.pem
+      strict_sni: true
+      max_version: 1.2
+      ciphers: system
+      groups: system
+      session_cache: 20000
+    timeouts: {handshake_ms: 1h}
     backends:
       - {name: a, addr: "10.0.0.1:443"}
-    backend_tls: {ignore_verify: true}
+    backend_tls: {ignore_verify: true, send_name: none, min_version: 1.3, alpn: none}
     missing_close_notify: fin
     health_check: {enabled: false}

@@ -37,8 +37,8 @@ rules:
     resolve: {addresses: all}
     balance: least_connections
     sticky: {ttl_ms: 1h, max_clients: 1024}
-    backend_tls: {ignore_verify: true}
-    health_check: {path: /own, tls_settings: {ignore_verify: true}, tls: true}
+    backend_tls: {ignore_verify: true, send_name: none, min_version: 1.0, alpn: none}
+    health_check: {path: /own, tls_settings: {ignore_verify: true, min_version: 1.0}, tls: true}
     missing_close_notify: fin
 
   - name: passes_on

@@ -35,10 +35,15 @@ rules:
     listen: "0.0.0.0:993"
     tls:
       cert: /etc/ssl/private/mail.pem
+      ciphers: system
+      groups: system
       alpn: [imap]
+      other_alpn: ignore
       session_tickets: false
+      session_cache: 20000
       client_ca: /etc/ssl/ca.pem
       client_auth: optional
+    timeouts: {handshake_ms: 1h}
     backends:
       - name: a
         addr: "10.0.0.3:993"
@@ -49,8 +54,10 @@ rules:
         tls_name: imap.example.org
         check: {tls_name: imap.example.org}
     sticky: {ttl_ms: 30min, max_clients: 204800, ipv6_prefix: 128}
-    backend_tls: {ca: /etc/ssl/ca.pem}
-    health_check: {tls_settings: {ca: /etc/ssl/ca.pem}, tls: true}
+    backend_tls: {ca: /etc/ssl/ca.pem, send_name: none, min_version: 1.0, alpn: none}
+    health_check:
+      tls_settings: {ca: /etc/ssl/ca.pem, send_name: none, min_version: 1.0}
+      tls: true
     missing_close_notify: fin
 
   - name: ldap

@@ -54,7 +54,13 @@ rules:
     balance: least_connections
     retries: 1
     passive_health: {failures: 3, window_ms: 90s, eject_ms: 90s}
-    tls: {cert: /etc/ssl/db.pem, key: /etc/ssl/db.key, min_version: TLSv1.3}
+    tls:
+      cert: /etc/ssl/db.pem
+      key: /etc/ssl/db.key
+      min_version: 1.3
+      ciphers: "HIGH:!aNULL:!MD5"
+      groups: system
+      prefer_client_ciphers: true
     timeouts: {handshake_ms: 1min, keepalive_ms: 30min, idle_ms: 10min}
     missing_close_notify: fin
     allow_list: ["10.0.0.0/8"]

@@ -37,7 +37,7 @@ rules:
           path: /ready
           host: shop.example.org
           expect_status: [200-204, 301]
-          tls_settings: {ignore_verify: true}
+          tls_settings: {ignore_verify: true, send_name: none, min_version: 1.0}
           tls: true
           interval_ms: 2s
           fast_interval_ms: 2s

@@ -190,11 +190,3 @@ void lb_shared_access_log(const struct lb_stmt *s, const char *path, const char 
 	}
 	s->job->rule = rule;
 }
-
-void lb_shared_ciphers(struct lb_node *rule, const char *up_to_1_2, const char *of_1_3)
-{
-	if (up_to_1_2[0] || of_1_3[0])
-		lb_node_text(rule, "tls.ciphers",
-			     lb_job_print(rule->from->job, "%s%s%s", of_1_3,
-					  up_to_1_2[0] && of_1_3[0] ? ":" : "", up_to_1_2));
-}

@@ -38,7 +38,5 @@ void lb_shared_source_hash(struct lb_node *pool, const struct lb_stmt *s);
 void lb_shared_client_source(struct lb_node *pool, const struct lb_stmt *s);
 /* Sets the one access log. <facility> may be NULL. */
 void lb_shared_access_log(const struct lb_stmt *s, const char *path, const char *facility);
-/* Keeps the ciphers of the original, which may be its only source for a policy. */
-void lb_shared_ciphers(struct lb_node *rule, const char *up_to_1_2, const char *of_1_3);
 
 #endif

@@ -8,15 +8,14 @@
 #include <string.h>
 
 #include "tools/lb-import/haproxy/health_port.h"
+#include "tools/lb-import/haproxy/tls.h"
 
-#define GLOBAL_CARRIED                                                                        \
-	"maxconn|log|setenv|presetenv|crt-base|ca-base|ssl-default-bind-*|ssl-server-verify|" \
-	"default-path|hard-stop-after|grace"
+#define GLOBAL_CARRIED "maxconn|log|setenv|presetenv|default-path|hard-stop-after|grace"
 #define GLOBAL_HARMLESS                                                                            \
 	"daemon|master-worker|mworker-*|user|group|uid|gid|chroot|pidfile|stats|nbproc|nbthread|"  \
 	"cpu-*|thread-group*|numa-*|ulimit-n|fd-hard-limit|strict-limits|no|tune.*|debug|quiet|"   \
 	"node|description|log-*|spread-checks|max-spread-checks|"                                  \
-	"close-spread-time|ssl-default-server-*|ssl-dh-param-file|ssl-mode-async|ssl-engine|"      \
+	"close-spread-time|ssl-mode-async|ssl-engine|"                                             \
 	"server-state-*|nosplice|noepoll|nopoll|nokqueue|noreuseport|maxpipes|localpeer|"          \
 	"set-dumpable|expose-*|external-check|insecure-*|lua-prepend-path|unix-bind|zero-warning|" \
 	"h1-*|"                                                                                    \
@@ -35,7 +34,7 @@
 	"use_backend|use-server|acl|balance|retries|redispatch|redisp|maxconn|backlog|source|"   \
 	"stick|stick-table|tcp-check|http-check|log|enabled|disabled|contimeout|clitimeout|"     \
 	"srvtimeout|timeout connect|timeout client|timeout server|timeout tunnel|timeout queue|" \
-	"timeout check|timeout client-fin|timeout server-fin|clitcpka-idle|srvtcpka-idle|no|"    \
+	"timeout check|timeout client-*|timeout server-fin|clitcpka-idle|srvtcpka-idle|no|"      \
 	"option redispatch|option allbackups|option tcpka|option clitcpka|option srvtcpka|"      \
 	"option httpchk|option tcp-check|option mysql-check|option pgsql-check|"                 \
 	"option redis-check|option smtpchk|option ldap-check|option ssl-hello-chk|"              \
@@ -124,6 +123,8 @@ static void haproxy_account_for_global(const struct lb_stmt *global)
 				       "`maxconn` now holds for each rule, not for all together");
 		else if (lb_stmt_is(s, "lua-load*"))
 			haproxy_account_for_script(s);
+		else if (lb_stmt_is(s, LB_HAPROXY_TLS_OF_GLOBAL))
+			continue;
 		else if (lb_stmt_is(s, GLOBAL_HARMLESS))
 			lb_remark_skip(s, NULL);
 		else if (!lb_stmt_is(s, GLOBAL_CARRIED))

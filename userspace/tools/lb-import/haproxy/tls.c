@@ -2,241 +2,363 @@
 #include "tools/lb-import/haproxy/tls.h"
 
 #include <string.h>
-#include <unistd.h>
 
-#define BIND_CARRIED                                                                 \
-	"ssl|crt|crt-list|ca-file|crl-file|verify|alpn|ciphers|ciphersuites|curves|" \
-	"ssl-min-ver|no-tls-tickets"
-#define BIND_HARMLESS \
-	"allow-0rtt|prefer-client-ciphers|no-sslv3|no-tlsv10|no-tlsv11|no-ca-names|npn|ecdhe"
-/* In `ssl-default-bind-options`, with the values of options. */
-#define GLOBAL_KNOWN BIND_HARMLESS "|ssl-min-ver|no-tlsv12|force-tlsv13|no-tls-tickets|TLSv*|SSLv*"
+#include "tools/lb-import/tls_policy.h"
 
-#define SERVER_CARRIED  "ssl|no-ssl|verify|verifyhost|sni|ca-file|crl-file|crt"
-#define SERVER_HARMLESS "allow-0rtt|ssl-reuse|tls-tickets|no-*|ciphers|ciphersuites|curves"
+#define POLICY "ssl|ssl-m*|no-sslv3|no-tlsv1*|force-*|ciphers|ciphersuites|curves|"
+#define BIND_CARRIED                                                                             \
+	POLICY "crt|crt-list|default-crt|ca-file|crl-file|verify|alpn|no-alpn|ecdhe|strict-sni|" \
+	       "no-strict-sni|prefer-client-ciphers|tls-tickets|no-tls-tickets"
+/* These matter only if clients are asked for a certificate. */
+#define BIND_OF_VERIFY "no-ca-names|ca-verify-file|ca-ignore-err|crt-ignore-err|client-sigalgs"
+#define SERVER_CARRIED                                                                           \
+	POLICY "no-ssl|verify|verifyhost|no-verifyhost|sni|ca-file|crl-file|crt|alpn|ssl-reuse|" \
+	       "no-ssl-reuse|tls-tickets|no-tls-tickets|no-renegotiate"
+/* Without early data, the same bytes follow the handshake. */
+#define HARMLESS "allow-0rtt"
 
-/* The value of the option <name>, or "". Of several, the last one holds. */
-static const char *bind_value(const struct lb_stmt *s, const char *name)
+#define CACHE_SIZE     20000 /* HAProxy's default */
+#define CACHE_SIZE_MAX 1000000
+
+/* --- options ---------------------------------------------------------------------------------- */
+
+static void tls_push(struct lb_array *options, const struct lb_stmt *s, const char *name,
+		     const char *value)
 {
-	struct lb_array options = lb_haproxy_bind_read_options(s);
+	struct lb_haproxy_option *o = lb_job_new(s->job, struct lb_haproxy_option);
 
-	for (size_t i = options.count; i--;) {
-		const struct lb_haproxy_option *o = options.at[i];
-
-		if (!strcmp(o->name, name))
-			return o->value;
-	}
-	return "";
+	*o = (struct lb_haproxy_option){.s = s, .name = name, .value = value};
+	lb_job_push(s->job, options, o);
 }
 
-static void bind_account(const struct lb_stmt *s)
+/* `ssl-default-bind-ciphers X` is the default of the option `ciphers X`, and so on. */
+static void tls_push_defaults(struct lb_array *options, const struct lb_stmt *global,
+			      const char *prefix)
 {
-	struct lb_array options = lb_haproxy_bind_read_options(s);
+	lb_stmt_each (s, global) {
+		const char *name = lb_word_after(lb_stmt_word(s, 0), prefix);
 
-	for (size_t i = 0; i < options.count; i++) {
-		const char *name = ((struct lb_haproxy_option *)options.at[i])->name;
+		if (name && strcmp(name, "options"))
+			tls_push(options, s, name, lb_stmt_word(s, 1));
+		for (size_t i = 1; name && !strcmp(name, "options") && i < s->words.count; i++) {
+			const char *word = lb_stmt_word(s, i);
 
-		if (lb_word_among(name, BIND_HARMLESS))
-			lb_remark_skip(s, name);
-		else if (lb_word_among(name, LB_HAPROXY_TLS_OF_BIND) &&
-			 !lb_word_among(name, BIND_CARRIED))
-			lb_remark_differs(
-				s, "the option `%.60s` has no counterpart and is left out", name);
-	}
-}
-
-static void bind_add_certificate(struct lb_node *tls, const struct lb_stmt *s, const char *path)
-{
-	const char *key = lb_job_print(s->job, "%s.key", path);
-	struct lb_node *to = lb_node_get(tls, "cert") ? lb_node_map(tls, "certificates[]") : tls;
-
-	lb_node_text(to, "cert", path);
-	if (!s->job->isolated && !access(key, F_OK))
-		lb_node_text(to, "key", key);
-}
-
-/* A folder stands for its files, in the order of their names. */
-static void bind_add_certificates(struct lb_node *tls, const struct lb_stmt *s, const char *path)
-{
-	size_t size = strlen(path);
-	bool folder = size && path[size - 1] == '/';
-	struct lb_array files =
-		lb_source_glob(s, lb_job_print(s->job, folder ? "%s*" : "%s/*", path));
-
-	if (files.count)
-		lb_remark_note(s, "the output has the present files of %s, not the folder", path);
-	else if (folder)
-		lb_remark_differs(s, "%s cannot be read: list its files in `tls.certificates`",
-				  path);
-	if (!files.count)
-		bind_add_certificate(tls, s, path);
-	for (size_t i = 0; i < files.count; i++)
-		if (!lb_word_among(strrchr(files.at[i], '.') ?: "", ".key|.ocsp|.issuer|.sctl"))
-			bind_add_certificate(tls, s, files.at[i]);
-}
-
-static void bind_add_list(struct lb_node *tls, const struct lb_stmt *s, const char *path)
-{
-	struct lb_array sources = lb_source_include(s, NULL, lb_stmt_fixed(s, path)), lines = {0};
-
-	if (sources.count) {
-		lines = lb_word_split(s->job, ((struct lb_source *)sources.at[0])->text, "\n");
-		lb_remark_note(s, "the output has the present entries of %s, not the file", path);
-	}
-	for (size_t i = 0; i < lines.count; i++) {
-		struct lb_array words = lb_word_split(s->job, lines.at[i], " \t");
-
-		if (!words.count || *(char *)words.at[0] == '#')
-			continue;
-		bind_add_certificate(tls, s, lb_haproxy_path(s, "crt-base", words.at[0]));
-		if (words.count > 1)
-			lb_remark_differs(s,
-					  "the options and names in %s are left out: a certificate "
-					  "serves its own names",
-					  path);
+			tls_push(options, s, word,
+				 lb_word_among(word, LB_HAPROXY_TLS_FLAGS) ? ""
+									   : lb_stmt_word(s, ++i));
+		}
 	}
 }
 
-/* The value of the option <name> of <s>, or else of the statement <fallback> in `global`. */
-static const char *bind_setting(const struct lb_stmt *s, const char *name, const char *fallback)
+/* The defaults of `global` whose statements begin with <prefix>, then those of <own> in <list>. */
+static struct lb_array tls_options(const struct lb_stmt *s, const char *prefix,
+				   const struct lb_array *own, const char *list)
 {
-	const char *value = bind_value(s, name);
+	const struct lb_stmt *last = lb_haproxy_global(s, "ssl-default-*");
+	struct lb_array options = {0};
 
-	return value[0] ? value : lb_stmt_word(lb_haproxy_global(s, fallback), 1);
+	tls_push_defaults(&options, last ? last->parent : NULL, prefix);
+	for (size_t i = 0; i < own->count; i++)
+		if (lb_word_among(((struct lb_haproxy_option *)own->at[i])->name, list))
+			lb_job_push(s->job, &options, own->at[i]);
+	lb_job_spend(s->job, 1024 * (own->count + options.count));
+	return options;
 }
 
-static void bind_tls_policy(struct lb_node *rule, struct lb_node *tls, const struct lb_stmt *s)
+/* The last option in <list>, or NULL. */
+static const struct lb_haproxy_option *tls_find(const struct lb_array *options, const char *list)
 {
-	const struct lb_stmt *options = lb_haproxy_global(s, "ssl-default-bind-options");
-	const char *version = bind_value(s, "ssl-min-ver");
-	const char *curves = bind_setting(s, "curves", "ssl-default-bind-curves");
-	struct lb_array alpn = lb_word_split(s->job, bind_value(s, "alpn"), ",");
+	for (size_t i = options->count; i--;)
+		if (lb_word_among(((struct lb_haproxy_option *)options->at[i])->name, list))
+			return options->at[i];
+	return NULL;
+}
 
-	for (size_t i = 1; options && i < options->words.count; i++)
-		if (!lb_word_among(lb_stmt_word(options, i), GLOBAL_KNOWN))
-			lb_remark_differs(options,
+/* The value of the last option in <list>, or "". */
+static const char *tls_value(const struct lb_array *options, const char *list)
+{
+	const struct lb_haproxy_option *o = tls_find(options, list);
+
+	return o ? o->value : "";
+}
+
+/* Whether the last of the opposite options in <list> is <name>. */
+static bool tls_says(const struct lb_array *options, const char *list, const char *name)
+{
+	const struct lb_haproxy_option *o = tls_find(options, list);
+
+	return o && !strcmp(o->name, name);
+}
+
+static void tls_account(const struct lb_array *options, const char *carried)
+{
+	for (size_t i = 0; i < options->count; i++) {
+		const struct lb_haproxy_option *o = options->at[i];
+
+		if (lb_word_among(o->name, HARMLESS))
+			lb_remark_skip(o->s, o->name);
+		else if (!lb_word_among(o->name, carried))
+			lb_remark_differs(o->s,
 					  "the option `%.60s` has no counterpart and is left out",
-					  lb_stmt_word(options, i));
-	version = version[0] ? version : lb_haproxy_value(options, "ssl-min-ver");
-	if (!strcmp(version, "TLSv1.3") || lb_stmt_search(options, 1, "no-tlsv12|force-tlsv13"))
-		lb_node_text(tls, "min_version", "TLSv1.3");
-	else if (version[0] && strcmp(version, "TLSv1.2"))
-		lb_remark_differs(s, "clients need TLS 1.2 or later");
-	lb_shared_ciphers(rule, bind_setting(s, "ciphers", "ssl-default-bind-ciphers"),
-			  bind_setting(s, "ciphersuites", "ssl-default-bind-ciphersuites"));
-	if (curves[0])
-		lb_node_text(tls, "groups", curves);
+					  o->name);
+	}
+}
+
+/* The bit of the version that <o> names, as in "force-tlsv12" or "TLSv1.2". SSLv3 has 0. */
+static unsigned int tls_version(const struct lb_haproxy_option *o)
+{
+	const char *word = o->value[0]
+				   ? lb_stmt_choice(o->s, o->value,
+						    "SSLv3|TLSv1.0|TLSv1.1|TLSv1.2|TLSv1.3", strcmp)
+				   : o->name;
+	char last = word[strlen(word) - 1];
+
+	return strcasestr(word, "tlsv1") && last >= '0' && last <= '3' ? 1u << (last - '0') : 0;
+}
+
+/* <usual> holds unless the options set a minimum. `no-tlsv*` count only without any limit. */
+static unsigned int tls_versions(const struct lb_array *options, unsigned int usual)
+{
+	const struct lb_haproxy_option *min = tls_find(options, "ssl-min-ver|force-*");
+	const struct lb_haproxy_option *max = tls_find(options, "ssl-max-ver|force-*");
+	unsigned int versions = min ? LB_TLS_ALL_VERSIONS & -(tls_version(min) ?: 1) : usual;
+
+	if (max) {
+		unsigned int newest = tls_version(max);
+
+		versions &= newest ? 2 * newest - 1 : 0;
+		return versions || min ? versions : newest;
+	}
+	for (size_t i = 0; i < options->count && !min; i++)
+		if (lb_word_among(((struct lb_haproxy_option *)options->at[i])->name, "no-tlsv1*"))
+			versions &= ~tls_version(options->at[i]);
+	return versions;
+}
+
+static void tls_write_policy(struct lb_node *tls, const struct lb_array *options, bool for_clients)
+{
+	const struct lb_tls_policy policy = {
+		.for_clients = for_clients,
+		.versions = tls_versions(options, for_clients ? LB_TLS_MODERN_VERSIONS
+							      : LB_TLS_ALL_VERSIONS),
+		.ciphers = tls_value(options, "ciphers"),
+		.suites = tls_value(options, "ciphersuites"),
+		.groups = tls_value(options, tls_find(options, "curves") ? "curves" : "ecdhe"),
+	};
+	struct lb_array alpn =
+		lb_word_split(tls->from->job, tls_value(options, "alpn|no-alpn"), ",");
+
+	lb_tls_policy_write(tls, tls->from, &policy);
 	for (size_t i = 0; i < alpn.count; i++)
 		lb_node_text(tls, "alpn[]", alpn.at[i]);
-	if (lb_stmt_search(s, 2, "no-tls-tickets") || lb_stmt_search(options, 1, "no-tls-tickets"))
+}
+
+/* --- bind ------------------------------------------------------------------------------------- */
+
+/*
+ * HAProxy has DHE only with parameters: those in a certificate's file, else these. OpenSSL refuses
+ * fewer than 2048 bits, unless the ciphers lower the security level.
+ */
+static void bind_write_dh(struct lb_node *tls, const struct lb_array *options)
+{
+	const struct lb_stmt *file = lb_haproxy_global(tls->from, "ssl-dh-param-file");
+	const struct lb_stmt *size = lb_haproxy_global(tls->from, "tune.ssl.default-dh-param");
+	uint64_t bits = size ? lb_stmt_number(size, lb_stmt_word(size, 1)) : 0;
+
+	if (lb_node_get(tls, "dhparam"))
+		return;
+	if (file)
+		lb_node_text(tls, "dhparam", lb_haproxy_path(file, "", lb_stmt_word(file, 1)));
+	else if (bits >= 2048)
+		lb_node_word(tls, "dhparam", bits >= 4096 ? "auto" : "ffdhe2048");
+	else if (bits && strstr(tls_value(options, "ciphers"), "@SECLEVEL="))
+		lb_remark_outage(size, "DHE with fewer than 2048 bits needs a file in `dhparam`");
+}
+
+static void bind_write_sessions(struct lb_node *tls, const struct lb_array *options)
+{
+	const struct lb_stmt *s = lb_haproxy_global(tls->from, "tune.ssl.cachesize");
+	uint64_t size = s ? lb_stmt_number(s, lb_stmt_word(s, 1)) : CACHE_SIZE;
+
+	if (tls_says(options, "tls-tickets|no-tls-tickets", "no-tls-tickets"))
 		lb_node_word(tls, "session_tickets", "false");
+	if (size)
+		lb_node_number(tls, "session_cache", size < CACHE_SIZE_MAX ? size : CACHE_SIZE_MAX);
+}
+
+/* Returns whether clients are asked for a certificate. */
+static bool bind_write_clients(struct lb_node *tls, const struct lb_array *options)
+{
+	const struct lb_haproxy_option *verify = tls_find(options, "verify");
+	const struct lb_haproxy_option *ca = tls_find(options, "ca-file");
+	const struct lb_haproxy_option *crl = tls_find(options, "crl-file");
+
+	if (!verify ||
+	    !strcmp(lb_stmt_choice(verify->s, verify->value, "none|optional|required", strcmp),
+		    "none"))
+		return false;
+	/* Without a file, the rule is refused. */
+	lb_node_text(tls, "client_ca", ca ? lb_haproxy_ca_file(ca) : "");
+	if (crl)
+		lb_node_text(tls, "client_crl", lb_haproxy_ca_file(crl));
+	if (!strcmp(verify->value, "optional"))
+		lb_node_word(tls, "client_auth", "optional");
+	return true;
+}
+
+/* The handshake has the time of `timeout client`. No client takes longer than our limit. */
+static void bind_write_timeout(const struct lb_stmt *s)
+{
+	const struct lb_stmt *frontend = s->is_block ? s : s->parent;
+	uint64_t ms;
+
+	if (!lb_haproxy_timeout(frontend, "client-hs", &ms))
+		lb_haproxy_timeout(frontend, "client", &ms);
+	lb_node_time(s->job->rule, "timeouts.handshake_ms", ms && ms < LB_HOUR ? ms : LB_HOUR);
 }
 
 void lb_haproxy_bind_tls(struct lb_node *rule, const struct lb_stmt *s)
 {
-	const char *verify = bind_value(s, "verify"), *crl = bind_value(s, "crl-file");
+	struct lb_array own = lb_haproxy_bind_read_options(s);
+	struct lb_array options = tls_options(s, "ssl-default-bind-", &own, LB_HAPROXY_TLS_OF_BIND);
 	struct lb_node *tls = lb_node_map(rule, "tls");
 
 	tls->from = s;
-	bind_account(s);
-	for (size_t i = 1; (i = lb_stmt_search(s, i + 1, "crt|crt-list"));)
-		(!strcmp(lb_stmt_word(s, i), "crt") ? bind_add_certificates : bind_add_list)(
-			tls, s, lb_haproxy_path(s, "crt-base", lb_stmt_word(s, i + 1)));
-	bind_tls_policy(rule, tls, s);
-	if (verify[0])
-		verify = lb_stmt_choice(s, verify, "none|optional|required", strcmp);
-	if (lb_word_among(verify, "optional|required")) {
-		lb_node_text(tls, "client_ca",
-			     lb_haproxy_path(s, "ca-base", bind_value(s, "ca-file")));
-		if (crl[0])
-			lb_node_text(tls, "client_crl", lb_haproxy_path(s, "ca-base", crl));
-		if (!strcmp(verify, "optional"))
-			lb_node_word(tls, "client_auth", "optional");
+	lb_haproxy_certificates(tls, &options);
+	if (tls_says(&options, "strict-sni|no-strict-sni", "strict-sni"))
+		lb_node_word(tls, "strict_sni", "true");
+	tls_write_policy(tls, &options, true);
+	if (lb_node_get(tls, "alpn"))
+		lb_node_word(tls, "other_alpn", "ignore");
+	if (tls_find(&options, "prefer-client-ciphers"))
+		lb_node_word(tls, "prefer_client_ciphers", "true");
+	bind_write_dh(tls, &options);
+	bind_write_sessions(tls, &options);
+	tls_account(&options, bind_write_clients(tls, &options) ? BIND_CARRIED
+								: BIND_CARRIED "|" BIND_OF_VERIFY);
+	bind_write_timeout(s);
+}
+
+/* --- server ----------------------------------------------------------------------------------- */
+
+/* Returns whether the server's certificate is verified. */
+static bool server_write_trust(struct lb_node *tls, const struct lb_array *options)
+{
+	const struct lb_haproxy_option *verify = tls_find(options, "verify");
+	const struct lb_haproxy_option *ca = tls_find(options, "ca-file");
+	const struct lb_haproxy_option *crl = tls_find(options, "crl-file");
+	const char *usual = lb_stmt_word(lb_haproxy_global(tls->from, "ssl-server-verify"), 1);
+
+	if (!strcmp(verify ? verify->value : usual, "none")) {
+		lb_node_word(tls, "ignore_verify", "true");
+		return false;
 	}
-	if (!tls->count)
-		lb_node_word(tls, "enabled", "true");
+	if (ca && strcmp(ca->value, "@system-ca"))
+		lb_node_text(tls, "ca", lb_haproxy_ca_file(ca));
+	if (crl)
+		lb_node_text(tls, "crl", lb_haproxy_ca_file(crl));
+	return true;
 }
 
-/* We speak TLS 1.2 and 1.3, and an option that asks for just that changes nothing. */
-static bool server_is_harmless(const struct lb_haproxy_option *o)
+static void server_write_identity(struct lb_node *tls, const struct lb_haproxy_option *crt)
 {
-	if (lb_word_among(o->name, "ssl-min-ver|ssl-max-ver"))
-		return !strcmp(o->value, strstr(o->name, "min") ? "TLSv1.2" : "TLSv1.3");
-	return lb_word_among(o->name, SERVER_HARMLESS) &&
-	       !lb_word_among(o->name, "no-tlsv12|no-tlsv13");
+	const char *path = lb_haproxy_path(crt->s, "crt-base", crt->value);
+	const char *key = lb_haproxy_key_file(crt->s, path);
+
+	lb_node_text(tls, "client_cert", path);
+	if (key)
+		lb_node_text(tls, "client_key", key);
 }
 
-static void server_account(const struct lb_haproxy_option *o)
+/* The name in `sni str(NAME)`, or NULL. */
+static const char *server_fixed_name(const struct lb_haproxy_option *sni)
 {
-	if (!lb_word_among(o->name, LB_HAPROXY_TLS_OF_SERVER) ||
-	    lb_word_among(o->name, SERVER_CARRIED))
-		return;
-	if (server_is_harmless(o))
-		lb_remark_skip(o->s, o->name);
-	else
-		lb_remark_differs(o->s, "the option `%.60s` has no counterpart and is left out",
-				  o->name);
+	const char *name = lb_word_after(sni->value, "str(");
+	size_t size = name ? strcspn(name, ")") : 0;
+
+	return size && !strcmp(name + size, ")") ? lb_job_copy(sni->s->job, name, size) : NULL;
 }
 
-/* The name that the certificate of <server> must have, or NULL. */
-static const char *server_tls_name(const struct lb_haproxy_server *server, bool for_check)
+/*
+ * HAProxy sends a name only with `sni`, or `check-sni` in a check, and verifies the one that it
+ * sends. Otherwise it verifies that of `verifyhost`, or none.
+ */
+static void server_write_name(struct lb_node *tls, const struct lb_haproxy_server *server,
+			      bool for_check, bool verifies)
 {
 	const struct lb_haproxy_option *host = lb_haproxy_server_option(server, "verifyhost");
 	const struct lb_haproxy_option *sni =
 		lb_haproxy_server_option(server, for_check ? "check-sni" : "sni");
-	const char *fixed = sni ? lb_word_after(sni->value, "str(") : NULL;
+	const char *name = !sni ? NULL : for_check ? sni->value : server_fixed_name(sni);
+	bool of_client = sni && !name && lb_word_among(sni->value, "ssl_fc_sni|ssl_fc_sni,lower");
 
-	if (sni && for_check)
-		return sni->value;
-	if (fixed)
-		return lb_job_copy(sni->s->job, fixed, strcspn(fixed, ")"));
-	if (sni)
-		lb_remark_differs(sni->s, "`sni` must be a fixed name, as in str(example.org)");
-	return host ? host->value : NULL;
+	if (sni && !name && !of_client)
+		lb_remark_differs(sni->s, "`sni` must be str(NAME) or ssl_fc_sni; no name is sent");
+	if (!name)
+		lb_node_word(tls, "send_name", of_client ? "client" : "none");
+	if (!name && verifies && host)
+		name = host->value;
+	if (name)
+		lb_node_text(server->node, for_check ? "check.tls_name" : "tls_name", name);
+	if (verifies && name)
+		lb_tls_policy_check_name(server->s, name);
+	else if (verifies)
+		lb_node_word(tls, "verify_name", "false");
+}
+
+static void server_write(struct lb_node *tls, const struct lb_haproxy_server *server,
+			 bool for_check)
+{
+	struct lb_array options = tls_options(server->s, "ssl-default-server-", &server->options,
+					      LB_HAPROXY_TLS_OF_SERVER);
+	const struct lb_haproxy_option *crt = tls_find(&options, "crt");
+
+	server_write_name(tls, server, for_check, server_write_trust(tls, &options));
+	if (crt)
+		server_write_identity(tls, crt);
+	tls_write_policy(tls, &options, false);
+	if (!for_check && !lb_node_get(tls, "alpn"))
+		lb_node_word(tls, "alpn", "none");
+	if (tls_says(&options, "ssl-reuse|no-ssl-reuse", "no-ssl-reuse") ||
+	    tls_says(&options, "tls-tickets|no-tls-tickets", "no-tls-tickets"))
+		lb_remark_differs(server->s, "sessions with the server are now resumed");
+	if (!tls->count)
+		lb_node_word(tls, "enabled", "true");
+	tls_account(&options, SERVER_CARRIED);
+}
+
+/* The first key of <a> that <b> lacks or has with another value, or NULL. */
+static const char *server_other_key(const struct lb_node *a, const struct lb_node *b)
+{
+	lb_node_each (key, a) {
+		const struct lb_node *other = lb_node_get(b, key->key);
+
+		if (!other || !lb_node_equal(key, other))
+			return key->key;
+	}
+	return NULL;
 }
 
 void lb_haproxy_server_tls(struct lb_node *pool, const char *path, const struct lb_array *servers,
 			   const struct lb_stmt *from)
 {
-	const struct lb_haproxy_option *verify = lb_haproxy_common_option(servers, "verify");
-	const struct lb_haproxy_option *ca = lb_haproxy_common_option(servers, "ca-file");
-	const struct lb_haproxy_option *crl = lb_haproxy_common_option(servers, "crl-file");
-	const struct lb_haproxy_option *crt = lb_haproxy_common_option(servers, "crt");
-	const char *mode = lb_stmt_word(lb_haproxy_global(from, "ssl-server-verify"), 1);
-	const struct lb_stmt *options = lb_haproxy_global(from, "ssl-default-server-options");
-	bool verifies = strcmp(verify ? verify->value : mode, "none");
+	const struct lb_haproxy_server *first = servers->at[0];
 	bool for_check = strcmp(path, "backend_tls");
 	struct lb_node *tls = lb_node_map(pool, path);
 
 	tls->from = from;
-	for (size_t i = 1; options && i < options->words.count; i++) {
-		struct lb_haproxy_option o = {options, lb_stmt_word(options, i), ""};
-
-		if (!lb_word_among(o.name, LB_HAPROXY_TLS_FLAGS))
-			o.value = lb_stmt_word(options, ++i);
-		server_account(&o);
-	}
-	if (!verifies)
-		lb_node_word(tls, "ignore_verify", "true");
-	if (verifies && ca && strcmp(ca->value, "@system-ca"))
-		lb_node_text(tls, "ca", lb_haproxy_path(from, "ca-base", ca->value));
-	if (verifies && crl)
-		lb_node_text(tls, "crl", lb_haproxy_path(from, "ca-base", crl->value));
-	if (crt)
-		lb_node_text(tls, "client_cert", lb_haproxy_path(from, "crt-base", crt->value));
-	if (!tls->count)
-		lb_node_word(tls, "enabled", "true");
-	for (size_t i = 0; i < servers->count; i++) {
+	server_write(tls, first, for_check);
+	for (size_t i = 1; i < servers->count; i++) {
 		const struct lb_haproxy_server *server = servers->at[i];
-		const char *name = server_tls_name(server, for_check);
+		struct lb_node *own = lb_node_new(from, LB_NODE_MAP);
+		const char *key;
 
-		for (size_t k = 0; k < server->options.count; k++)
-			server_account(server->options.at[k]);
-		if (name)
-			lb_node_text(server->node, for_check ? "check.tls_name" : "tls_name", name);
-		else if (verifies)
-			lb_remark_differs(server->s,
-					  "the certificate must now have the server's host "
-					  "or address too; `tls_name` sets another");
+		server_write(own, server, for_check);
+		key = server_other_key(own, tls) ?: server_other_key(tls, own);
+		if (key)
+			lb_remark_security(server->s,
+					   "`ssl`: `%s.%s` holds for all servers together, so it "
+					   "is that of %s",
+					   path, key, lb_stmt_word(first->s, 1));
 	}
 }

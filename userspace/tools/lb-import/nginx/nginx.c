@@ -9,29 +9,24 @@
 
 #include "tools/lb-import/clients.h"
 #include "tools/lb-import/nginx/health_port.h"
+#include "tools/lb-import/nginx/tls.h"
 
 #define MAIN_HARMLESS                                                                        \
 	"user|worker_*|error_log|pid|daemon|master_process|events|load_module|env|pcre_jit|" \
 	"timer_resolution|lock_file|thread_pool|ssl_engine|working_directory|debug_points|"  \
 	"quic_bpf|ssl_object_cache_inheritable"
-#define CARRIED                                                                                   \
-	"listen|proxy_pass|upstream|server|map|set|allow|deny|access_log|resolver|limit_conn|"    \
-	"limit_conn_zone|limit_conn_dry_run|set_real_ip_from|proxy_bind|proxy_connect_timeout|"   \
-	"proxy_timeout|"                                                                          \
-	"proxy_next_upstream*|proxy_protocol|proxy_protocol_timeout|proxy_responses|"             \
-	"proxy_requests|proxy_half_close|proxy_socket_keepalive|proxy_upload_rate|"               \
-	"proxy_download_rate|preread_timeout|ssl_preread|ssl_certificate|ssl_certificate_key|"    \
-	"ssl_protocols|ssl_ciphers|ssl_ecdh_curve|ssl_alpn|ssl_session_tickets|ssl_crl|"          \
-	"ssl_client_certificate|ssl_trusted_certificate|ssl_verify_client|ssl_handshake_timeout|" \
-	"proxy_ssl|proxy_ssl_verify|proxy_ssl_trusted_certificate|proxy_ssl_crl|proxy_ssl_name|"  \
-	"proxy_ssl_server_name|proxy_ssl_certificate|proxy_ssl_certificate_key"
+#define CARRIED                                                                                 \
+	"listen|proxy_pass|upstream|server|map|set|allow|deny|access_log|resolver|limit_conn|"  \
+	"limit_conn_zone|limit_conn_dry_run|set_real_ip_from|proxy_bind|proxy_connect_timeout|" \
+	"proxy_timeout|"                                                                        \
+	"proxy_next_upstream*|proxy_protocol|proxy_protocol_timeout|proxy_responses|"           \
+	"proxy_requests|proxy_half_close|proxy_socket_keepalive|proxy_upload_rate|"             \
+	"proxy_download_rate|preread_timeout|ssl_preread|" LB_NGINX_TLS_DIRECTIVES
 /* `server_name` matters only among servers at one address, and verify.c reports those. */
 #define HARMLESS                                                                                 \
 	"log_format|error_log|open_log_file_cache|tcp_nodelay|proxy_buffer_size|status_zone|"    \
 	"preread_buffer_size|resolver_timeout|limit_conn_log_level|map_hash_*|variables_hash_*|" \
-	"server_name*|geo|split_clients|ssl_session_*|ssl_dhparam|ssl_verify_depth|"             \
-	"ssl_prefer_server_ciphers|proxy_ssl_session_reuse|proxy_ssl_verify_depth|"              \
-	"proxy_ssl_protocols|proxy_ssl_ciphers|proxy_upstream_buffer|proxy_downstream_buffer"
+	"server_name*|geo|split_clients|proxy_upstream_buffer|proxy_downstream_buffer"
 /* These belong to other modules, and only count or define what another directive would use. */
 #define MODULES_HARMLESS                                                                       \
 	"accounting*|server_traffic_status*|js_import|js_include|js_path|js_set|js_var|lua_*|" \
