@@ -65,6 +65,7 @@ rules:
         - send_hex: "290000010082000000800001210000000000000000000000000000000000000000000000686170726f787900000100000001"
           expect_pattern: "(?s)^..\\x00\\x02[^\\xff]"
       connect_timeout_ms: 3s
+      rise: 1
     backups: first
     on_up: reset_backups
 

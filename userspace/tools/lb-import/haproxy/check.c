@@ -246,12 +246,14 @@ static uint64_t check_time(const struct target *t, const char *option, const cha
 	return ms;
 }
 
+/* <worth> is what one result adds to the count. */
 static void check_count(const struct target *t, const char *option, const char *path,
-			uint64_t fallback)
+			uint64_t fallback, uint64_t worth)
 {
 	const struct lb_haproxy_option *o = lb_haproxy_server_option(&t->checked, option);
+	uint64_t count = o ? lb_stmt_number(o->s, o->value) : fallback;
 
-	lb_node_number(t->own->node, path, o ? lb_stmt_number(o->s, o->value) : fallback)->from =
+	lb_node_number(t->own->node, path, (count + worth - 1) / worth)->from =
 		o ? o->s : t->own->s;
 }
 
@@ -274,8 +276,10 @@ static void check_timing(const struct check *c, const struct target *t)
 	if (s && talks)
 		lb_node_time(t->own->node, "check.connect_timeout_ms", first);
 	lb_shared_limit(t->own->node, "check.timeout_ms", s, s && talks ? answer : first, LB_HOUR);
-	check_count(t, "fall", "check.fall", 3);
-	check_count(t, "rise", "check.rise", 2);
+	check_count(t, "fall", "check.fall", 3, 1);
+	/* HAProxy reports a success of these two both in their own code and in tcpcheck_main(). */
+	check_count(t, "rise", "check.rise", 2,
+		    lb_stmt_is(c->dialogue.option, "option mysql-check|option ldap-check") ? 2 : 1);
 }
 
 static void check_start(struct check *c)
