@@ -24,7 +24,7 @@ def shake(net, address, options="", name="app.example"):
     """The facts of a handshake, by the keys of _FACTS. None: it has failed."""
     r = run(*net.inside(CLIENT), "openssl", "s_client", "-connect", f"{address[0]}:{address[1]}",
             *(["-servername", name] if name else ["-noservername"]), *options.split(),
-            stdin="Q\n", check=False)
+            "-no-CAfile", "-no-CApath", "-no-CAstore", stdin="Q\n", check=False)
     if r.returncode:
         assert "CONNECTED" in r.stdout or "alert" in r.stderr, r.stderr
         return None

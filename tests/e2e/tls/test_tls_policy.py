@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 """What handshakes agree on, with clients and with backends: versions, ciphers, groups and names."""
 import json
+import random
 import socket
 import ssl
 import struct
@@ -45,6 +46,34 @@ def test_the_default_is_strict_and_post_quantum_where_openssl_can(net, start, ec
     for options in ("-groups P-521", "-tls1_2 -cipher ECDHE-RSA-AES128-SHA256",
                     "-tls1_2 -cipher kRSA", "-tls1_1 -cipher ALL:@SECLEVEL=0"):
         assert not shake(net, AT, options), options
+    d.stop()
+
+
+@pytest.mark.whole
+@pytest.mark.filterwarnings("ignore:ssl.TLSVersion.TLSv1 is deprecated")
+@pytest.mark.parametrize("version,cipher", [(ssl.TLSVersion.TLSv1, "AES128-SHA"),
+                                            (ssl.TLSVersion.TLSv1_2, "ECDHE-RSA-AES256-SHA384")])
+def test_old_ciphers_carry_bulk_data_on_both_sides(net, start, serve, ca, rsa, version, cipher):
+    """Records with CBC are larger, and in TLS 1.0 an empty one goes before each."""
+    data, ciphers = random.Random(1).randbytes(2_000_000), f"{cipher}:@SECLEVEL=0"
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(rsa.cert, rsa.key)
+    context.set_ciphers(ciphers)
+    context.minimum_version = context.maximum_version = version
+
+    def send_back(conn, _):
+        with context.wrap_socket(conn, server_side=True) as c, c.makefile("rb") as stream:
+            c.sendall(stream.read(len(data)))
+            c.recv(1)
+
+    serve(send_back)
+    old = {"min_version": "1.0", "ciphers": ciphers}
+    d = start({**rsa.config(), **old}, backend_tls={"ignore_verify": True, **old},
+              missing_close_notify="fin")
+    with tls.connect(net, AT, tls.client_context(ca.cert, version=version, ciphers=ciphers)) as c:
+        c.sendall(data)
+        with c.makefile("rb") as stream:
+            assert stream.read(len(data)) == data
     d.stop()
 
 
