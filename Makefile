@@ -284,6 +284,16 @@ histories: ## test the programs of nat with a million random histories of flows 
 	+@$(MAKE) --no-print-directory $(O)/tests/bpf/tc_nat_histories
 	@LB_HISTORIES=$(HISTORIES) $(O)/tests/bpf/tc_nat_histories
 
+STORIES    ?= 200
+STORY_SEED ?= 1
+.PHONY: stories
+stories: ## compare 200 composed files of HAProxy and nginx with their imports (STORIES=N STORY_SEED=N)
+	@scripts/install-deps --test-all
+	+@$(MAKE) --no-print-directory O=$(O) all
+	@rm -rf $(O)/stories
+	@LB_BUILD=$(O) PYTHONPATH=tests/e2e $(PYTHON) -B -m lbtest.story --folder $(O)/stories \
+		$(STORY_SEED)-$$(($(STORY_SEED) + $(STORIES) - 1))
+
 .PHONY: test-all test-long
 test-all: ## run all tests with all combinations of their parameters; installs many servers
 	@scripts/install-deps --test-all

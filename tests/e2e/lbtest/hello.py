@@ -7,12 +7,12 @@ import struct
 from . import tls
 
 
-def message(name, padding=0):
+def message(name, padding=0, alpn=()):
     """
     OpenSSL's ClientHello for the server <name>, without a record header, and with an unknown
-    extension of <padding> bytes.
+    extension of <padding> bytes. It offers the protocols in <alpn>.
     """
-    context, out = tls.client_context(verify=False), ssl.MemoryBIO()
+    context, out = tls.client_context(alpn=alpn, verify=False), ssl.MemoryBIO()
     with contextlib.suppress(ssl.SSLWantReadError):
         context.wrap_bio(ssl.MemoryBIO(), out, server_hostname=name).do_handshake()
     body = bytearray(out.read()[5 + 4:])

@@ -58,6 +58,12 @@ def _has_ipv6():
     return all(f"{address} 80 " in routes and device in linked for address, *_, device in own)
 
 
+def enter(namespace):
+    """Moves this thread into the network namespace of an open file."""
+    if _libc.setns(namespace.fileno(), _CLONE_NEWNET):
+        raise OSError(ctypes.get_errno(), "setns")
+
+
 def remove_stale():
     """Removes the namespaces of test runs that have ended."""
     for path in Path("/run/netns").glob(f"{PREFIX}[0-9]*"):
@@ -129,8 +135,7 @@ class Net:
         def thread():
             try:
                 with open(f"/run/netns/{self.names[side]}", "rb") as ns:
-                    if _libc.setns(ns.fileno(), _CLONE_NEWNET):
-                        raise OSError(ctypes.get_errno(), "setns")
+                    enter(ns)
                 result["value"] = function(*args)
             except BaseException as error:  # handed to the caller below
                 result["error"] = error

@@ -1,0 +1,106 @@
+# SPDX-License-Identifier: MIT
+"""Runs the stories of many files side by side, each in a process of its own."""
+import asyncio
+import contextlib
+import ctypes
+import multiprocessing
+import os
+import signal
+import sys
+from dataclasses import dataclass, field
+
+from ..compared import IMPORTER
+from ..process import run
+from . import judge
+from .acts import Story
+from .side import NICE, Side, set_priority
+
+TELLINGS = 3
+STARTS = 3  # programs that start at once: loading BPF programs is most of the work
+_PR_SET_PDEATHSIG = 1
+_starting = multiprocessing.Semaphore(STARTS)
+
+
+@dataclass
+class Result:
+    name: str
+    code: int  # of lb-import
+    remarks: str
+    differences: list = field(default_factory=list)  # texts
+    report: str = ""
+
+
+def write_file(plan, folder):
+    folder.mkdir(parents=True, exist_ok=True)
+    file = folder / f"original{plan.suffix}"
+    file.write_text(plan.text)
+    return file
+
+
+def import_file(file):
+    """The tool sees the settings of a new namespace, as the programs do."""
+    return run("unshare", "--net", IMPORTER, file, check=False)
+
+
+async def tell(plan, file, imported, pem, story=Story):
+    with contextlib.ExitStack() as stack:
+        with _starting:
+            sides = [Side(stack, plan, file.parent, pem, tag) for tag in ("o", "i")]
+            sides[1].start_daemon(imported)
+            # Until they are ready, the servers answer checks as promptly as later.
+            stack.callback(set_priority, 0, NICE // 2)
+            set_priority(0, NICE)
+            await asyncio.to_thread(sides[1].wait_listening, r"\bready\b")
+            sides[0].start_original(file)
+            await asyncio.to_thread(sides[0].wait_listening)
+        acts = await story(plan, sides).tell()
+        for side in sides:
+            assert side.process.alive(), f"{side.process.name} has ended:\n{side.process.stderr}"
+        return acts
+
+
+def compare(plan, folder, pem, story=Story, codes=(0,)):
+    """
+    The Result of one file, whose story runs if lb-import exits with one of the <codes>. It is told
+    again only if the machine has stalled before each difference. Such a difference counts if it
+    shows each time.
+    """
+    file = write_file(plan, folder)
+    done = import_file(file)
+    result, suspects = Result(plan.name, done.returncode, done.stderr), None
+    for _ in range(TELLINGS if done.returncode in codes else 0):
+        try:
+            acts = asyncio.run(tell(plan, file, done.stdout, pem, story))
+        except AssertionError as error:
+            result.differences = [f"cannot run: {error}"]
+            result.report = f"{plan.text}\n{done.stdout}"
+            return result
+        found = judge.differences(plan, acts)
+        sure = [d for d in found if not d.doubtful]
+        found = sure or [d for d in found if suspects is None or (d.act, d.kind) in suspects]
+        suspects = {(d.act, d.kind) for d in found}
+        result.differences = [f"{d.act}: {d.kind}: {d.text}" for d in found]
+        result.report = "\n".join([
+            f"--- the original; {' '.join(plan.victims)} will fail", plan.text,
+            f"--- the import{', on relay' if plan.relay else ''}", done.stdout,
+            "--- the original's timeline", judge.timeline(acts, 0),
+            "--- the import's timeline", judge.timeline(acts, 1), ""])
+        (folder / "report.txt").write_text(result.report)
+        if sure or not found:
+            break
+    return result
+
+
+def _prepare_process():
+    # A scheduler that groups tasks by session compares priorities only within one.
+    os.setsid()
+    set_priority(0, NICE // 2)
+    # The process removes its namespaces and programs when the run is ended.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
+
+
+def side_by_side(function, items, count):
+    """Yields function(item) for all items as they finish, with <count> under way at once."""
+    with multiprocessing.Pool(min(count, len(items)), _prepare_process) as pool:
+        yield from pool.imap_unordered(function, items)
