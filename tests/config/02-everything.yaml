@@ -180,6 +180,19 @@ rules:
         names: ["*"]
         alpn: [h2, h2c]
         backends: ["10.0.2.3:443"]
+  - name: routed
+    listen: "0.0.0.0:8444"
+    timeouts: {inspect_ms: 2s}
+    tls: {cert: a.pem, alpn: [h2]}
+    backend_tls: {ca: ca.pem}
+    routes:
+      - {name: banned, clients: [192.0.2.0/24], refuse: true}
+      - name: ssh
+        match: [{first_bytes: [SSH-]}, {sends: nothing}, {first_bytes_hex: [38], first_bytes_at: 2}]
+        tls: {enabled: false}
+        backends: ["10.0.2.6:22"]
+      - {names: [a.org], tls: {cert: b.pem}, backend_tls: {name: a.org}, backends: ["10.0.2.7:443"]}
+      - {name: h2, alpn: [h2], backends: ["10.0.2.8:443"]}
   - name: datagrams
     listen: "0.0.0.0:8053"
     protocol: udp

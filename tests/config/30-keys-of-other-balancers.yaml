@@ -20,4 +20,4 @@ rules:
     timeouts: {client: 1h, server: 1h, connect: 1s}
     health_check: {inter: 2s, name: x}
     backend_tls: {cert: a.pem}
-    sni: {names: a, backends: "a:1", idle_ms: 1s, timeouts: {handshake_ms: 1s}, tls: {}}
+    sni: {names: a, backends: "a:1", idle_ms: 1s, timeouts: {handshake_ms: 1s}, sends: tls}

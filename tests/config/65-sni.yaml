@@ -10,11 +10,6 @@ rules:
   - name: web/web
     listen: "0.0.0.0:444"
     backends: ["10.0.0.1:443"]
-  - name: own tls
-    listen: "0.0.0.0:445"
-    backends: ["10.0.0.1:443"]
-    tls: {enabled: true, cert: a.pem, key: a.key}
-    sni: [{names: [a.example.org], backends: ["10.0.0.2:443"]}]
   - name: tls behind
     listen: "0.0.0.0:446"
     backends: ["10.0.0.1:443"]

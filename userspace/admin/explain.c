@@ -4,6 +4,7 @@
  * reply, which scripts read.
  */
 #include <string.h>
+#include <sys/param.h>
 
 #include "admin/job.h"
 #include "backend/label.h"
@@ -235,24 +236,113 @@ static json_t *explain_strings(struct question *q, char *const *strings, size_t 
 	return list;
 }
 
+static json_t *explain_first_bytes(struct question *q, const struct lb_route_match *m)
+{
+	json_t *list = json_array();
+
+	for (size_t i = 0; i < lb_match_texts_count(m); i++) {
+		const struct lb_text *text = lb_match_text(m, i);
+		char hex[2 * LB_FIRST_BYTES_MAX + 1] = "";
+
+		for (size_t j = 0; j < text->size; j++)
+			snprintf(hex + 2 * j, 3, "%02x", (unsigned char)text->data[j]);
+		explain_append(q, list, json_string(hex));
+	}
+	return list;
+}
+
+/* The conditions that the client's address leaves open. */
+static json_t *explain_conditions(struct question *q, const struct lb_route_match *m)
+{
+	static const char *const words[] = {
+		[LB_SENDS_TLS] = "tls", [LB_SENDS_OTHER] = "other", [LB_SENDS_NOTHING] = "nothing"};
+	json_t *sends = json_array();
+
+	for (size_t i = 0; i < m->sends_count; i++)
+		explain_append(q, sends, json_string(words[m->sends[i]]));
+	return json_pack("{s:o,s:o,s:o,s:I,s:o}", "names",
+			 explain_strings(q, m->names, m->names_count), "alpn",
+			 explain_strings(q, m->alpn, m->alpn_count), "first_bytes_hex",
+			 explain_first_bytes(q, m), "first_bytes_at", (json_int_t)m->first_bytes_at,
+			 "sends", sends);
+}
+
+/* How conditions stand when only the client's address is known. */
+enum chance { NEVER, MAYBE, ALWAYS };
+
+static enum chance explain_chance_of(const struct question *q, const struct lb_route_match *m)
+{
+	if (m->clients_count && !lb_prefix_find(m->clients, m->clients_count, q->client))
+		return NEVER;
+	return m->names_count || m->alpn_count || m->sends_count || lb_match_texts_count(m)
+		       ? MAYBE
+		       : ALWAYS;
+}
+
+static enum chance explain_chance(const struct question *q, const struct lb_sni_config *sni)
+{
+	enum chance own = explain_chance_of(q, &sni->when), any = sni->match_count ? NEVER : ALWAYS;
+
+	for (size_t i = 0; i < sni->match_count; i++) {
+		enum chance one = explain_chance_of(q, &sni->match[i]);
+
+		any = MAX(any, one);
+	}
+	return MIN(own, any);
+}
+
+static json_t *explain_refusal(struct question *q)
+{
+	const struct lb_outcome denied = {LB_VERDICT_REFUSED, LB_REASON_ACL_DENIED};
+
+	if (q->best.reason == LB_REASON_UNKNOWN_NAME)
+		q->best = denied;
+	return explain_outcome(denied);
+}
+
+static json_t *explain_route(struct question *q, const struct lb_sni_config *sni,
+			     const struct lb_rule *route)
+{
+	json_t *match = json_array();
+
+	for (size_t i = 0; i < sni->match_count; i++)
+		if (explain_chance_of(q, &sni->match[i]) != NEVER)
+			explain_append(q, match, explain_conditions(q, &sni->match[i]));
+	return explain_merge(
+		q,
+		explain_merge(q, json_pack("{s:s}", "route", route->config->name),
+			      explain_conditions(q, &sni->when)),
+		json_pack("{s:o,s:b,s:o}", "match", match, "terminates", route->config->tls.enabled,
+			  "destination",
+			  sni->refuse ? explain_refusal(q) : explain_destination(q, route)));
+}
+
+/* Returns how many routes a client passes at most. One more than all: it may match none. */
+static size_t explain_reach(const struct question *q)
+{
+	const struct lb_rule_config *config = q->rule->config;
+	size_t i = 0;
+
+	while (i < config->sni_count && explain_chance(q, &config->sni[i]) != ALWAYS)
+		i++;
+	return i + 1;
+}
+
+/* Lists the routes that the client may get. */
 static json_t *explain_routes(struct question *q)
 {
 	const struct lb_rule_config *config = q->rule->config;
+	const size_t reach = explain_reach(q);
 	json_t *routes = json_array();
 
-	for (size_t i = 0; i < config->sni_count; i++) {
+	for (size_t i = 0; i < config->sni_count && i < reach; i++) {
 		const struct lb_sni_config *sni = &config->sni[i];
 		LB_AUTO_FREE char *name = lb_config_sni_route_title(config, sni);
 		const struct lb_rule *route = name ? explain_find(q->service, name) : NULL;
 
 		q->failed |= !name;
-		if (!route || (q->only && route != q->only))
-			continue;
-		explain_append(q, routes,
-			       json_pack("{s:s,s:o,s:o,s:o}", "route", name, "names",
-					 explain_strings(q, sni->names, sni->names_count), "alpn",
-					 explain_strings(q, sni->alpn, sni->alpn_count),
-					 "destination", explain_destination(q, route)));
+		if (route && (!q->only || route == q->only) && explain_chance(q, sni) != NEVER)
+			explain_append(q, routes, explain_route(q, sni, route));
 	}
 	return routes;
 }
@@ -296,7 +386,9 @@ static json_t *explain_rule(const struct lb_service *s, const struct lb_addr *cl
 	const struct lb_rule_config *config = q.rule->config;
 	json_t *row = json_pack("{s:s,s:s}", "rule", config->name, "protocol",
 				lb_config_is_udp(config) ? "udp" : "tcp");
-	json_t *own = q.only ? json_null() : explain_destination(&q, q.rule);
+	json_t *own = q.only || explain_reach(&q) <= config->sni_count
+			      ? json_null()
+			      : explain_destination(&q, q.rule);
 	json_t *routes = explain_routes(&q);
 	struct lb_outcome outcome;
 

@@ -14,6 +14,7 @@
 #include "admin/metrics_text.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "config/sni_routes.h"
 #include "kernel/admission/admit.h"
 #include "limits/bandwidth_limit.h"
 #include "limits/rate_limit.h"
@@ -292,7 +293,8 @@ static void metrics_bandwidth(const struct view *v)
 static void metrics_handshakes(const struct view *v, const struct subject *p, unsigned int side)
 {
 	static const char *const results[] = {"full", "resumed", "failed"};
-	bool has_tls = side ? p->rule->backend_tls != NULL : p->rule->tls != NULL;
+	bool has_tls = (side ? p->rule->backend_tls != NULL : p->rule->tls != NULL) ||
+		       lb_config_routes_add_tls(p->rule->config);
 
 	for (unsigned int i = 0; i < LB_HANDSHAKE_MAX_; i++) {
 		uint64_t value = p->sums->handshakes[side][i];
@@ -311,12 +313,12 @@ static void metrics_tls(const struct view *v)
 			metrics_handshakes(v, p, side);
 	metrics_by_word(v, LB_METRIC_TLS_KTLS, AT(ktls), 0, 2, metrics_side);
 	lb_metric_head(v->out, LB_METRIC_TLS_CERTIFICATE_EXPIRY);
-	for_each_rule (v, p)
+	for_each_subject (v, p)
 		if (p->rule->tls)
 			lb_metric_sample(v->out, LB_METRIC_TLS_CERTIFICATE_EXPIRY,
 					 (uint64_t)lb_tls_expiry(p->rule->tls), metrics_name(p));
 	lb_metric_head(v->out, LB_METRIC_TLS_OCSP_EXPIRY);
-	for_each_rule (v, p) {
+	for_each_subject (v, p) {
 		int64_t end = p->rule->tls ? lb_tls_staple_end(p->rule->tls) : 0;
 
 		if (end && end != INT64_MAX)
@@ -353,7 +355,7 @@ static void metrics_check_expiries(const struct view *v, const struct subject *p
 static void metrics_files(const struct view *v)
 {
 	lb_metric_head(v->out, LB_METRIC_TLS_FILE_EXPIRY);
-	for_each_rule (v, p) {
+	for_each_subject (v, p) {
 		if (p->rule->tls)
 			metrics_expiries(v, p, "tls", lb_tls_expiries(p->rule->tls));
 		if (p->rule->backend_tls)

@@ -203,11 +203,13 @@ void lb_config_check_backends(const struct lb_rule_config *rule, size_t index,
 	backends_check_list(rule->backends, rule->backends_count, lb_yaml_get(node, "backends"),
 			    path, notices);
 	for (size_t i = 0; i < rule->sni_count; i++) {
-		const struct lb_yaml_node *sni_route = lb_yaml_at(lb_yaml_get(node, "sni"), i);
+		const struct lb_yaml_node *sni_route =
+			lb_yaml_at(lb_yaml_get(node, lb_config_routes_key(rule)), i);
 
 		if (rule->sni[i].has_settings)
 			continue;
-		snprintf(path, sizeof(path), "rules[%zu].sni[%zu].backends", index, i);
+		snprintf(path, sizeof(path), "rules[%zu].%s[%zu].backends", index,
+			 lb_config_routes_key(rule), i);
 		backends_check_list(rule->sni[i].backends, rule->sni[i].backends_count,
 				    lb_yaml_get(sni_route, "backends"), path, notices);
 	}

@@ -11,11 +11,17 @@
 
 /* Pairs of keys that exclude each other. */
 static const char *const rivals[][2] = {
-	{"password", "password_file"}, {"send", "send_hex"},
-	{"expect", "expect_hex"},      {"steps", "send"},
-	{"steps", "send_hex"},         {"steps", "expect"},
-	{"steps", "expect_hex"},       {"steps", "expect_lacks"},
-	{"steps", "expect_contains"},  {"steps", "expect_pattern"},
+	{"password", "password_file"},
+	{"send", "send_hex"},
+	{"expect", "expect_hex"},
+	{"steps", "send"},
+	{"steps", "send_hex"},
+	{"steps", "expect"},
+	{"steps", "expect_hex"},
+	{"steps", "expect_lacks"},
+	{"steps", "expect_contains"},
+	{"steps", "expect_pattern"},
+	{"sni", "routes"},
 };
 
 /* Words of keys that hold for both protocols, which only TCP rules inherit. */

@@ -280,7 +280,8 @@ static const struct lb_yaml_node *edits_rule(struct editor *e, const struct lb_y
 {
 	const char *name = edits_text(lb_yaml_get(rule, "name"));
 
-	return edits_each(e, edits_backends(e, rule, name), "sni", edits_route, name);
+	rule = edits_each(e, edits_backends(e, rule, name), "sni", edits_route, name);
+	return edits_each(e, rule, "routes", edits_route, name);
 }
 
 int lb_config_edits_apply(const struct lb_config_edits *edits, struct lb_yaml *doc,

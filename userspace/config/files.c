@@ -56,11 +56,13 @@ static void files_visit_certificate(const struct visit *v, const struct lb_certi
 				       &(struct visit_of_folder){v, block});
 }
 
-static void files_visit_tls(const struct visit *v, const struct lb_tls_config *tls, size_t rule)
+/* <path> is that of <tls> in the rule. */
+static void files_visit_tls(const struct visit *v, const struct lb_tls_config *tls, size_t rule,
+			    const char *path)
 {
 	const struct lb_certificate_config own = lb_config_own_certificate(tls);
 	char block[LB_CONFIG_FILE_KEY_BYTES];
-	int length = snprintf(block, sizeof(block), "rules[%zu].tls", rule);
+	int length = snprintf(block, sizeof(block), "rules[%zu].%s", rule, path);
 
 	files_visit_certificate(v, &own, block);
 	files_visit(v, tls->client_ca, "%s.client_ca", block);
@@ -117,23 +119,34 @@ static void files_visit_checks(struct visit_of_rule of, const struct lb_rule_con
 	lb_config_each_own_check(part, NULL, files_visit_own_check, &of);
 }
 
+/* The same for all files of <part> that are its own. */
+static void files_visit_part(struct visit_of_rule of, const struct lb_rule_config *part)
+{
+	char block[LB_CONFIG_FILE_KEY_BYTES];
+
+	snprintf(block, sizeof(block), "%stls", of.sni_route);
+	if (part->tls.enabled && !part->shares_tls)
+		files_visit_tls(of.visit, &part->tls, of.index, block);
+	snprintf(block, sizeof(block), "%sbackend_tls", of.sni_route);
+	if (!part->shares_backend_tls)
+		files_visit_backend_tls(of.visit, &part->backend_tls, of.index, block);
+	files_visit_checks(of, part);
+}
+
 static void files_visit_rule(const struct visit *v, const struct lb_rule_config *rule, size_t i)
 {
 	files_visit(v, rule->allow_list_file, "rules[%zu].allow_list_file", i);
 	files_visit(v, rule->deny_list_file, "rules[%zu].deny_list_file", i);
-	if (rule->tls.enabled)
-		files_visit_tls(v, &rule->tls, i);
-	files_visit_backend_tls(v, &rule->backend_tls, i, "backend_tls");
-	files_visit_checks((struct visit_of_rule){v, i, ""}, rule);
+	files_visit_part((struct visit_of_rule){v, i, ""}, rule);
 	for (size_t j = 0; j < rule->sni_count; j++) {
 		struct lb_rule_config part;
 		char sni_route[32];
 
 		if (!rule->sni[j].has_settings)
 			continue;
-		snprintf(sni_route, sizeof(sni_route), "sni[%zu].", j);
+		snprintf(sni_route, sizeof(sni_route), "%s[%zu].", lb_config_routes_key(rule), j);
 		lb_config_sni_route_as_rule(&part, rule, &rule->sni[j]);
-		files_visit_checks((struct visit_of_rule){v, i, sni_route}, &part);
+		files_visit_part((struct visit_of_rule){v, i, sni_route}, &part);
 	}
 }
 

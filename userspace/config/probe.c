@@ -70,7 +70,7 @@ static bool target_uses_tls(const struct lb_rule_config *rule, bool of_flows)
 		return check->tls;
 	return check->tls_settings.enabled ||
 	       (of_flows && !check->by_datagram &&
-		(rule->backend_tls.enabled || (for_sni && (rule->sni_count || rule->of))));
+		(rule->backend_tls.enabled || (for_sni && lb_config_passes_tls(rule))));
 }
 
 static void target_fill_in_backends(const struct lb_rule_config *rule,
@@ -202,9 +202,11 @@ void lb_config_each_own_check(const struct lb_rule_config *rule, const struct lb
 	for (size_t i = 0; i < rule->sni_count; i++) {
 		if (rule->sni[i].has_settings)
 			continue;
-		snprintf(prefix, sizeof(prefix), "sni[%u].", (unsigned int)i);
+		snprintf(prefix, sizeof(prefix), "%.6s[%u].", lb_config_routes_key(rule),
+			 (unsigned int)i);
 		target_each_in(rule->sni[i].backends, rule->sni[i].backends_count, prefix,
-			       lb_yaml_at(lb_yaml_get(node, "sni"), i), fn, arg);
+			       lb_yaml_at(lb_yaml_get(node, lb_config_routes_key(rule)), i), fn,
+			       arg);
 	}
 }
 

@@ -351,15 +351,17 @@ static bool questions_is_secret_of(const struct lb_yaml_node *home, const struct
 {
 	const struct lb_schema_block *keys = lb_schema_find(&lb_schema_rule, "health_check")->block;
 	const struct lb_yaml_node *check = lb_yaml_get(home, "health_check");
-	const struct lb_yaml_node *sni_routes = lb_yaml_get(home, "sni");
+	const struct lb_yaml_node *lists[] = {lb_yaml_get(home, "sni"),
+					      lb_yaml_get(home, "routes")};
 
 	for (size_t i = 0; check && i < keys->count; i++)
 		if (keys->keys[i].secret &&
 		    questions_is_within(node, lb_yaml_get(check, keys->keys[i].name)))
 			return true;
-	for (size_t i = 0; lb_yaml_at(sni_routes, i); i++)
-		if (questions_is_secret_of(lb_yaml_at(sni_routes, i), node))
-			return true;
+	for (size_t k = 0; k < LB_ARRAY_SIZE(lists); k++)
+		for (size_t i = 0; lb_yaml_at(lists[k], i); i++)
+			if (questions_is_secret_of(lb_yaml_at(lists[k], i), node))
+				return true;
 	return false;
 }
 

@@ -112,7 +112,7 @@ static bool reuse_take(void *arg, const struct lb_yaml_node *node, void *item)
 	struct lb_rule_config *rule = item;
 	struct reuse *r = arg;
 
-	if (!name || !name->text || lb_yaml_get(node, "sni") ||
+	if (!name || !name->text || lb_yaml_get(node, "sni") || lb_yaml_get(node, "routes") ||
 	    reuse_is_edited(r->config, name->text))
 		return false;
 	rule->text = reuse_new_text(r, node);

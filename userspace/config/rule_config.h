@@ -13,6 +13,7 @@
 #include "config/prefix.h"
 #include "config/prefix_file.h"
 #include "config/question.h"
+#include "config/route_match.h"
 
 enum lb_protocol {
 	LB_PROTOCOL_TCP = 0,
@@ -272,6 +273,7 @@ struct lb_timeouts_config {
 	uint64_t client_closed_ms; /* 0: only idle_ms counts */
 	bool has_client_closed_ms;
 	uint64_t handshake_ms;
+	uint64_t inspect_ms;      /* 0: handshake_ms */
 	uint64_t max_lifetime_ms; /* 0: no limit */
 	uint64_t drain_ms;
 	bool has_drain_ms; /* lb.yaml has drain_ms: it is then also the deadline of `drain: true` */
@@ -491,13 +493,13 @@ struct lb_passive_health_config {
 	uint32_t max_ejected_percent;
 };
 
-/* An SNI route: clients of a rule that ask for one of <names> go to <backends>. */
+/* A route, which is an entry of `sni` or of `routes`: the clients that match go to <backends>. */
 struct lb_sni_config {
-	char *name; /* NULL: the first one of <names>, see lb_config_sni_route_name() */
-	char **names;
-	size_t names_count;
-	char **alpn; /* none: clients may offer any protocol */
-	size_t alpn_count;
+	char *name; /* NULL: the first of its names, see lb_config_sni_route_name() */
+	struct lb_route_match when;
+	struct lb_route_match *match; /* if there are any, one of them must hold too */
+	size_t match_count;
+	bool refuse; /* it has no backends, and its clients are refused */
 	struct lb_backend_config *backends;
 	size_t backends_count;
 	/*
@@ -525,7 +527,18 @@ struct lb_sni_config {
 	enum lb_backups backups;
 	enum lb_on_down on_down;
 	enum lb_on_up on_up;
+	/* Each of these two blocks has a meaning only with its flag. Otherwise the rule's holds. */
+	bool has_tls, has_backend_tls;
+	struct lb_tls_config tls;
+	struct lb_backend_tls_config backend_tls;
 };
+
+/* Returns set number <i> of the conditions of <route>: 0 is its own, up to <match_count>. */
+static inline const struct lb_route_match *lb_route_match_at(const struct lb_sni_config *route,
+							     size_t i)
+{
+	return i ? &route->match[i - 1] : &route->when;
+}
 
 /* An address of a rule, or several with consecutive ports. */
 struct lb_listen_config {
@@ -566,9 +579,8 @@ struct lb_rule_config {
 	struct lb_timeouts_config timeouts;
 	uint32_t retries; /* further tries after the first one has failed, or LB_RETRIES_EACH */
 	bool redispatch;  /* further tries may go to another backend */
-	uint32_t
-		affinity_retries; /* retries of a sticky or hashed client at its own backend */
-	bool affinity_waits;      /* a hashed client waits for its own backend while that is full */
+	uint32_t affinity_retries; /* retries of a sticky or hashed client at its own backend */
+	bool affinity_waits; /* a hashed client waits for its own backend while that is full */
 	struct lb_queue_config queue;
 	struct lb_queue_config rule_queue; /* see lb_config_rule_queue() */
 	bool has_rule_queue;
@@ -590,8 +602,9 @@ struct lb_rule_config {
 	struct lb_tls_config tls;
 	struct lb_backend_tls_config backend_tls;
 	enum lb_missing_close_notify missing_close_notify;
-	struct lb_sni_config *sni;
+	struct lb_sni_config *sni; /* the entries of `sni` or of `routes` */
 	size_t sni_count;
+	const char *routes_key; /* which of the two: see lb_config_routes_key() */
 	enum lb_without_tls without_tls;
 	struct lb_rate_limit_config rate_limit;
 	struct lb_bandwidth_limit_config bandwidth_limit;
@@ -616,6 +629,9 @@ struct lb_rule_config {
 	const struct lb_rule_config *of;
 	/* An SNI route's first name without a wildcard. NULL if it has none, and for a rule. */
 	const char *server_name;
+	/* A route uses the block of its rule, and so the rule's context. */
+	bool shares_tls, shares_backend_tls;
+	bool takes_only_tls; /* a route whose clients all begin with a ClientHello */
 	/* Two rules with the same pointer are equal and share their memory: see config/reuse.h. */
 	struct lb_rule_text *text; /* NULL: no other configuration may share this rule */
 	bool is_reused;            /* an earlier load has read and completed it */
@@ -649,6 +665,32 @@ static inline bool lb_config_retries_own(const struct lb_rule_config *rule)
 static inline bool lb_config_moves_at_once(const struct lb_rule_config *rule)
 {
 	return rule->redispatch && !lb_config_retries_own(rule);
+}
+
+/* Returns the key of lb.yaml that has the rule's routes: "sni" or "routes". */
+static inline const char *lb_config_routes_key(const struct lb_rule_config *rule)
+{
+	return rule->routes_key ? rule->routes_key : "sni";
+}
+
+/* Whether the first route that matches gets a client, and not that with the most specific name. */
+static inline bool lb_config_routes_by_order(const struct lb_rule_config *rule)
+{
+	return !strcmp(lb_config_routes_key(rule), "routes");
+}
+
+/* Whether the backends of a rule or route are known to get the TLS of clients as it is. */
+static inline bool lb_config_passes_tls(const struct lb_rule_config *rule)
+{
+	return !rule->tls.enabled &&
+	       (rule->of ? rule->takes_only_tls
+			 : rule->sni_count && !lb_config_routes_by_order(rule));
+}
+
+/* Whether the daemon encrypts or decrypts the connections of a rule or route. */
+static inline bool lb_config_uses_tls(const struct lb_rule_config *rule)
+{
+	return rule->tls.enabled || rule->backend_tls.enabled;
 }
 
 /* Whether health checks watch the backend <b> of <rule>. */

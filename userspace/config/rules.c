@@ -53,6 +53,12 @@ static void rules_cut_dot(char *name)
 		name[len - 1] = '\0';
 }
 
+static void rules_cut_dots(const struct lb_route_match *m)
+{
+	for (size_t i = 0; i < m->names_count; i++)
+		rules_cut_dot(m->names[i]);
+}
+
 /* Fills in the defaults of the keys that SNI routes may have too. */
 static void rules_fill_in_part(void *arg, struct lb_rule_config *part, size_t index,
 			       const struct lb_yaml_node *node, struct lb_config_notices *notices)
@@ -131,8 +137,8 @@ void lb_config_rules_fill_in(struct lb_config *config, const struct lb_yaml_node
 			rule->rate_limit.rule_burst = rule->rate_limit.rule_connections_per_second;
 		rules_find_obstacles(rule);
 		for (size_t j = 0; j < rule->sni_count; j++)
-			for (size_t k = 0; k < rule->sni[j].names_count; k++)
-				rules_cut_dot(rule->sni[j].names[k]);
+			for (size_t k = 0; k <= rule->sni[j].match_count; k++)
+				rules_cut_dots(lb_route_match_at(&rule->sni[j], k));
 	}
 }
 
@@ -290,6 +296,8 @@ void lb_config_rules_free(struct lb_config *config)
 				continue;
 			lb_config_sni_route_as_rule(&part, rule, &rule->sni[j]);
 			rules_free_checks(&part);
+			lb_dated_files_fini(&rule->sni[j].tls.dated);
+			lb_dated_files_fini(&rule->sni[j].backend_tls.dated);
 		}
 	}
 }

@@ -18,20 +18,39 @@ static const char *const rivals[][2] = {
 	{"steps", "expect_pattern"},
 };
 
+/*
+ * Keys of `tls` and `backend_tls` that a route's own certificate displaces, because they belong to
+ * the certificates of the rule.
+ */
+static const char *const displaced[][2] = {
+	{"cert", "key"},
+	{"cert", "ocsp"},
+	{"cert", "certificates"},
+	{"certificates", "cert"},
+	{"certificates", "key"},
+	{"certificates", "ocsp"},
+	{"client_cert", "client_key"},
+};
+
 /* Keys of a rule that are not part of its routes. */
-static const char *const left_out[] = {"backends", "sni", "allow_list", "deny_list"};
+static const char *const left_out[] = {"backends", "sni", "routes", "allow_list", "deny_list"};
+
+static bool node_has(const struct lb_yaml_node *own, const char *key)
+{
+	const struct lb_yaml_node *value = lb_yaml_get(own, key);
+
+	return value && (value->kind != LB_YAML_SEQUENCE || value->count);
+}
 
 static bool node_has_rival(const struct lb_yaml_node *own, const char *key)
 {
-	for (size_t i = 0; i < LB_ARRAY_SIZE(rivals); i++) {
-		for (size_t which = 0; which < 2; which++) {
-			const struct lb_yaml_node *rival = lb_yaml_get(own, rivals[i][!which]);
-
-			if (rival && !strcmp(key, rivals[i][which]) &&
-			    (rival->kind != LB_YAML_SEQUENCE || rival->count))
+	for (size_t i = 0; i < LB_ARRAY_SIZE(rivals); i++)
+		for (size_t which = 0; which < 2; which++)
+			if (!strcmp(key, rivals[i][which]) && node_has(own, rivals[i][!which]))
 				return true;
-		}
-	}
+	for (size_t i = 0; i < LB_ARRAY_SIZE(displaced); i++)
+		if (!strcmp(key, displaced[i][1]) && node_has(own, displaced[i][0]))
+			return true;
 	return false;
 }
 
@@ -128,14 +147,15 @@ const struct lb_yaml_node *lb_sni_route_node_merge(struct lb_sni_route_node *spa
 						   const struct lb_rule_config *rule,
 						   const struct lb_yaml_node *node, size_t route)
 {
-	const struct lb_yaml_node *own = lb_yaml_at(lb_yaml_get(node, "sni"), route);
+	const struct lb_yaml_node *own =
+		lb_yaml_at(lb_yaml_get(node, lb_config_routes_key(rule)), route);
 	struct lb_yaml_node *map;
 
 	space->count = 0;
 	map = node_begin(space, own);
 	for (size_t i = 0; i < own->count; i++) {
 		const char *name = own->keys[i]->text;
-		const struct lb_schema_key *key = lb_schema_find(&lb_schema_sni_route, name);
+		const struct lb_schema_key *key = lb_schema_find(&lb_schema_route, name);
 
 		if (lb_schema_is_inherited(key) || !strcmp(name, "backends"))
 			node_add(map, own->keys[i],

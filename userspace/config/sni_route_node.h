@@ -21,8 +21,8 @@ struct lb_sni_route_node {
 
 /*
  * Returns route number <route> of <rule> as a mapping in <space>. <node> is the rule in the tree,
- * which the schema has accepted. The mapping has the route's `backends`, but no `sni` and no access
- * lists.
+ * which the schema has accepted. The mapping has the route's `backends`, but no routes and no
+ * access lists.
  */
 const struct lb_yaml_node *lb_sni_route_node_merge(struct lb_sni_route_node *space,
 						   const struct lb_rule_config *rule,

@@ -102,10 +102,10 @@ static void parts_judge(struct verdicts *v, const struct lb_config_notices *own,
 	}
 }
 
-/* Passes on the messages <own> of a route. <node> is its rule in the tree. */
+/* Passes on the messages <own> of the route at <path>. <node> is its rule in the tree. */
 static void parts_report_route(struct lb_config_notices *to, const struct verdicts *v,
 			       const struct lb_config_notices *own, const struct lb_yaml_node *node,
-			       size_t index, size_t route)
+			       const char *path)
 {
 	char key[KEY_BYTES];
 
@@ -115,8 +115,7 @@ static void parts_report_route(struct lb_config_notices *to, const struct verdic
 		if (!parts_key_of(n) || (parts_is_in_setting(n, node) &&
 					 (parts_has(&v->said, n) || parts_is_about_no_effect(n))))
 			continue;
-		snprintf(key, sizeof(key), "rules[%zu].sni[%zu].%s", index, route,
-			 parts_path_of(n));
+		snprintf(key, sizeof(key), "%s.%s", path, parts_path_of(n));
 		parts_pass_on(to, n, key);
 	}
 	parts_pass_on_counts(to, own);
@@ -150,6 +149,7 @@ void lb_config_each_part(struct lb_rule_config *rule, size_t index, const struct
 		const struct lb_yaml_node *merged;
 		struct lb_rule_config part;
 		struct lb_sni_route_node space;
+		char path[KEY_BYTES / 4];
 
 		serves = serves || !rule->sni[i].has_settings;
 		if (!rule->sni[i].has_settings)
@@ -159,7 +159,9 @@ void lb_config_each_part(struct lb_rule_config *rule, size_t index, const struct
 		fn(arg, &part, index, merged, &own);
 		lb_config_sni_route_keep(&rule->sni[i], &part);
 		parts_judge(&v, &own, merged);
-		parts_report_route(notices, &v, &own, node, index, i);
+		snprintf(path, sizeof(path), "rules[%zu].%s[%zu]", index,
+			 lb_config_routes_key(rule), i);
+		parts_report_route(notices, &v, &own, node, path);
 	}
 	parts_report_rule(notices, &v, node, serves);
 	lb_config_notices_fini(&v.said);

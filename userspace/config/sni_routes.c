@@ -40,7 +40,8 @@
 
 const char *lb_config_sni_route_name(const struct lb_sni_config *route)
 {
-	return route->name ? route->name : route->names[0];
+	/* A route without both is refused, after checks that name it. */
+	return route->name ? route->name : route->when.names_count ? route->when.names[0] : "";
 }
 
 const struct lb_rule_config *lb_config_all_at(const struct lb_config *config, size_t i)
@@ -68,10 +69,23 @@ char *lb_config_sni_route_title(const struct lb_rule_config *rule, const struct 
 /* The name that health checks ask a server of the route for. */
 static const char *routes_server_name_of(const struct lb_sni_config *sni)
 {
-	for (size_t i = 0; i < sni->names_count; i++)
-		if (sni->names[i] && !strchr(sni->names[i], '*')) /* NULL: it was refused */
-			return sni->names[i];
+	for (size_t i = 0; i <= sni->match_count; i++) {
+		const struct lb_route_match *m = lb_route_match_at(sni, i);
+
+		for (size_t j = 0; j < m->names_count; j++)
+			if (m->names[j] && !strchr(m->names[j], '*')) /* NULL: it was refused */
+				return m->names[j];
+	}
 	return NULL;
+}
+
+static bool routes_takes_only_tls(const struct lb_sni_config *sni)
+{
+	bool all = sni->match_count;
+
+	for (size_t i = 0; i < sni->match_count; i++)
+		all = all && lb_match_needs_hello(&sni->match[i]);
+	return all || lb_match_needs_hello(&sni->when);
 }
 
 void lb_config_sni_route_as_rule(struct lb_rule_config *ret, const struct lb_rule_config *rule,
@@ -80,8 +94,15 @@ void lb_config_sni_route_as_rule(struct lb_rule_config *ret, const struct lb_rul
 	*ret = *rule;
 	if (sni->has_settings)
 		COPY_SETTINGS(ret, sni);
+	if (sni->has_tls)
+		ret->tls = sni->tls;
+	if (sni->has_backend_tls)
+		ret->backend_tls = sni->backend_tls;
+	ret->shares_tls = !sni->has_tls;
+	ret->shares_backend_tls = !sni->has_backend_tls;
+	ret->takes_only_tls = routes_takes_only_tls(sni);
 	ret->of = rule;
-	ret->server_name = routes_server_name_of(sni);
+	ret->server_name = ret->tls.enabled ? NULL : routes_server_name_of(sni);
 	ret->backends = sni->backends;
 	ret->backends_count = sni->backends_count;
 	ret->sni = NULL;
@@ -95,6 +116,25 @@ void lb_config_sni_route_as_rule(struct lb_rule_config *ret, const struct lb_rul
 void lb_config_sni_route_keep(struct lb_sni_config *sni, const struct lb_rule_config *part)
 {
 	COPY_SETTINGS(sni, part);
+	if (sni->has_tls)
+		sni->tls = part->tls;
+	if (sni->has_backend_tls)
+		sni->backend_tls = part->backend_tls;
+}
+
+bool lb_config_route_terminates(const struct lb_rule_config *rule,
+				const struct lb_sni_config *route)
+{
+	return route->has_tls ? route->tls.enabled : rule->tls.enabled;
+}
+
+bool lb_config_routes_add_tls(const struct lb_rule_config *rule)
+{
+	for (size_t i = 0; i < rule->sni_count; i++)
+		if ((rule->sni[i].has_tls && rule->sni[i].tls.enabled) ||
+		    (rule->sni[i].has_backend_tls && rule->sni[i].backend_tls.enabled))
+			return true;
+	return false;
 }
 
 /* --- settings --------------------------------------------------------------------------------- */
@@ -140,20 +180,59 @@ static size_t routes_read_key(struct lb_sni_config *sni, struct lb_rule_config *
  * Both the rule and the route have been read before, with their messages. Only one error is new: a
  * key without a value, in a block that the route turns on.
  */
-static void routes_report(const struct lb_config_notices *said, size_t index, size_t route,
-			  struct lb_config_notices *notices)
+static void routes_report(const struct lb_config_notices *said, const struct lb_rule_config *rule,
+			  size_t index, size_t route, struct lb_config_notices *notices)
 {
 	for (size_t i = 0; i < said->count; i++) {
 		const struct lb_config_notice *n = &said->items[i];
 		char key[256];
 
-		snprintf(key, sizeof(key), "rules[%zu].sni[%zu].%s", index, route,
-			 n->key ? n->key : "");
+		snprintf(key, sizeof(key), "rules[%zu].%s[%zu].%s", index,
+			 lb_config_routes_key(rule), route, n->key ? n->key : "");
 		if (n->severity == LB_CONFIG_ERROR)
 			lb_config_notices_add(notices, n->severity, n->line, n->column, key, "%s",
 					      n->text);
 	}
 	notices->out_of_memory |= said->out_of_memory;
+}
+
+/*
+ * Gives settings to a route that differs from its rule in TLS. That may also be so without a key:
+ * where only the route is known to pass TLS through, its health checks have other defaults.
+ */
+static void routes_note_settings(const struct lb_rule_config *rule, struct lb_sni_config *sni)
+{
+	if (sni->has_tls || sni->has_backend_tls)
+		sni->has_settings = true;
+	if (rule->health_check.enabled && !rule->tls.enabled && lb_config_routes_by_order(rule) &&
+	    routes_takes_only_tls(sni))
+		sni->has_settings = true;
+}
+
+/* Reads the settings of a route from <merged>. Returns their size. */
+static size_t routes_read_settings(const struct lb_rule_config *rule, struct lb_sni_config *sni,
+				   const struct lb_yaml_node *merged,
+				   struct lb_config_notices *said)
+{
+	struct lb_rule_config part = {};
+	size_t bytes = 0;
+
+	for (size_t k = 0; k < lb_schema_sni_route.count; k++) {
+		const struct lb_schema_key *key = &lb_schema_sni_route.keys[k];
+
+		if (lb_schema_is_inherited(key) && !lb_schema_is_unused(key, sni))
+			bytes += routes_read_key(sni, &part, key, merged, said);
+	}
+	part.timeouts.handshake_ms = rule->timeouts.handshake_ms;
+	part.timeouts.inspect_ms = rule->timeouts.inspect_ms;
+	lb_config_sni_route_keep(sni, &part);
+	/*
+	 * A route that turns its rule's termination off passes clients through, so nothing is to be
+	 * encrypted again. Its block `backend_tls` has the defaults, and is off.
+	 */
+	if (rule->tls.enabled && rule->backend_tls.enabled && sni->has_tls && !sni->tls.enabled)
+		sni->has_backend_tls = true;
+	return bytes;
 }
 
 void lb_config_sni_routes_inherit(struct lb_rule_config *rule, size_t index,
@@ -163,20 +242,14 @@ void lb_config_sni_routes_inherit(struct lb_rule_config *rule, size_t index,
 	for (size_t i = 0; i < rule->sni_count && *bytes <= LB_YAML_TEXT_MAX; i++) {
 		LB_AUTO(lb_config_notices_fini) struct lb_config_notices said = {0};
 		const struct lb_yaml_node *merged;
-		struct lb_rule_config part = {};
 		struct lb_sni_route_node space;
 
+		routes_note_settings(rule, &rule->sni[i]);
 		if (!rule->sni[i].has_settings)
 			continue;
 		merged = lb_sni_route_node_merge(&space, rule, node, i);
-		for (size_t k = 0; k < lb_schema_sni_route.count; k++)
-			if (lb_schema_is_inherited(&lb_schema_sni_route.keys[k]))
-				*bytes += routes_read_key(&rule->sni[i], &part,
-							  &lb_schema_sni_route.keys[k], merged,
-							  &said);
-		part.timeouts.handshake_ms = rule->timeouts.handshake_ms;
-		lb_config_sni_route_keep(&rule->sni[i], &part);
-		routes_report(&said, index, i, notices);
+		*bytes += routes_read_settings(rule, &rule->sni[i], merged, &said);
+		routes_report(&said, rule, index, i, notices);
 		if (*bytes > LB_YAML_TEXT_MAX)
 			lb_config_notices_add(notices, LB_CONFIG_ERROR, merged->line,
 					      merged->column, NULL,
@@ -187,10 +260,25 @@ void lb_config_sni_routes_inherit(struct lb_rule_config *rule, size_t index,
 
 /* --- lb_config.sni_routes --------------------------------------------------------------------- */
 
+/* A route has the paths of its rule, as far as its own TLS does not say otherwise. */
+static void routes_find_obstacles(struct lb_rule_config *route, const struct lb_rule_config *rule)
+{
+	struct lb_rule_config like = *rule;
+
+	if (route->shares_tls && route->shares_backend_tls)
+		return;
+	like.tls = route->tls;
+	like.backend_tls = route->backend_tls;
+	like.sni_count = 1; /* one route keeps a rule off the same paths as many */
+	memset(route->obstacle, 0, sizeof(route->obstacle));
+	lb_schema_find_obstacles(&lb_schema_rule, &like, route->obstacle);
+}
+
 static int routes_derive(struct lb_rule_config *route, const struct lb_rule_config *rule,
 			 const struct lb_sni_config *sni)
 {
 	lb_config_sni_route_as_rule(route, rule, sni);
+	routes_find_obstacles(route, rule);
 	route->listen = (struct lb_addr){.sa.sa_family = AF_UNSPEC};
 	route->listen_on = NULL;
 	route->addresses = NULL;

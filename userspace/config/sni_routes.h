@@ -6,8 +6,11 @@
 #include "config/config.h"
 #include "config/schema/schema.h"
 
-/* The keys of a route. Field offsets are relative to struct lb_sni_config. */
-extern const struct lb_schema_block lb_schema_sni_route;
+/*
+ * The keys of an entry of `sni`, and those of an entry of `routes`, which has more conditions.
+ * Field offsets are relative to struct lb_sni_config.
+ */
+extern const struct lb_schema_block lb_schema_sni_route, lb_schema_route;
 /* Whether <key> is one that a route takes from its rule, unless it has the key itself. */
 bool lb_schema_is_inherited(const struct lb_schema_key *key);
 
@@ -26,6 +29,12 @@ void lb_config_sni_route_as_rule(struct lb_rule_config *ret, const struct lb_rul
 				 const struct lb_sni_config *sni);
 /* The reverse: stores the settings of <part> in <sni>, which then owns their pointers. */
 void lb_config_sni_route_keep(struct lb_sni_config *sni, const struct lb_rule_config *part);
+
+/* Whether <route> of <rule> terminates TLS. */
+bool lb_config_route_terminates(const struct lb_rule_config *rule,
+				const struct lb_sni_config *route);
+/* Whether a route of <rule> has a `tls` or a `backend_tls` of its own that is enabled. */
+bool lb_config_routes_add_tls(const struct lb_rule_config *rule);
 
 /* Fills config->routes. The rest of <config> must be complete. 0 or -ENOMEM. */
 int lb_config_sni_routes_build(struct lb_config *config);

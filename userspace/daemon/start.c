@@ -84,13 +84,13 @@ static void start_fini(struct start *start)
 
 /* --- rules ------------------------------------------------------------------------------------ */
 
-/* The lb_rule_at_fn for lb_rule_build_sni_routes(). */
-static const struct lb_rule *start_rule_at(void *arg, size_t i, struct lb_sni ***sni)
+/* The lb_rule_at_fn for lb_rule_build_routers(). */
+static struct lb_route_choice start_rule_at(void *arg, size_t i, struct lb_router ***router)
 {
 	struct lb_service *s = arg;
 
-	*sni = &s->rules[i].sni;
-	return &s->rules[i];
+	*router = &s->rules[i].router;
+	return (struct lb_route_choice){&s->rules[i], s->rules[i].tls, s->rules[i].backend_tls};
 }
 
 static int start_build_rules(struct start *start)
@@ -125,7 +125,7 @@ static int start_build_rules(struct start *start)
 		err = err ?: lb_sticky_tables_prepare(s, &s->rules[i], listed, &sticky);
 		lb_sticky_tables_commit(s, &s->rules[i], sticky);
 	}
-	err = err ? err : lb_rule_build_sni_routes(config, start_rule_at, s);
+	err = err ? err : lb_rule_build_routers(config, start_rule_at, s);
 	err = err ? err : lb_backends_add(s->backends, s->rules, s->rules_count);
 	if (err)
 		return err;

@@ -16,7 +16,7 @@ struct lb_paths {
 	enum lb_why obstacle[LB_CARRIER_MAX_];
 };
 
-/* An SNI route has the paths of its rule. */
+/* A route has the paths of its rule, unless it differs from it in TLS. */
 struct lb_paths lb_rule_paths(const struct lb_rule_config *config);
 /* Both members together: why the rule cannot take <path>. LB_WHY_NONE: it can. */
 enum lb_why lb_rule_why_not(const struct lb_rule_config *config, enum lb_carrier_id path);

@@ -17,9 +17,9 @@ struct lb_bandwidth_limit;
 struct lb_client_connection_limit;
 struct lb_nat;
 struct lb_rate_limit;
+struct lb_router;
 struct lb_rule_limit;
 struct lb_select;
-struct lb_sni;
 struct lb_sticky;
 struct lb_tls;
 struct lb_tls_secrets;
@@ -34,7 +34,7 @@ struct lb_rule {
 	uint64_t id; /* never used again; not 0 */
 	uint32_t index;
 	/*
-	 * The rule that this route (`sni`) belongs to, which outlives the route; NULL: this is a
+	 * The rule that this route belongs to, which outlives the route; NULL: this is a
 	 * rule itself. A route has a backend pool and health checks of its own. Its flows are
 	 * counted, limited and admitted as flows of the rule <of>.
 	 */
@@ -57,8 +57,9 @@ struct lb_rule {
 	struct lb_rate_limit *rate_limit; /* NULL: none */
 	struct lb_nat *nat_rates;         /* has the tokens of <rate_limit>; NULL: the daemon has */
 	struct lb_admit *admit;           /* drops refused clients in the kernel; NULL: off */
-	struct lb_sni *sni;               /* finds the rule's `sni` route; NULL: no routes */
-	struct lb_tls *tls;               /* with clients; NULL: no TLS */
+	struct lb_router *router;         /* finds a client's route; NULL: no routes */
+	/* A route has these two only for blocks of its own. Its router knows the inherited ones. */
+	struct lb_tls *tls;                  /* with clients; NULL: no TLS */
 	struct lb_backend_tls *backend_tls;  /* with backends; NULL: no TLS */
 	struct lb_check_contexts *check_tls; /* for the health checks' thread; NULL: no TLS */
 	struct lb_ban_list *bans; /* those of all rules; borrowed, they outlive the rule */

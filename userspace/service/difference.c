@@ -65,6 +65,7 @@ static const char *const live[] = {
 	"backend_tls",
 	"missing_close_notify",
 	"sni",
+	"routes",
 	"without_tls",
 };
 
@@ -317,6 +318,22 @@ static void difference_walk_check_files(struct walk *w, const char *prefix,
 				    &is->health_check.tls_settings);
 }
 
+/* The same for `tls` and `backend_tls`. A change of the keys of a block is reported elsewhere. */
+static void difference_walk_own_tls(struct walk *w, const char *prefix,
+				    const struct lb_rule_config *was,
+				    const struct lb_rule_config *is)
+{
+	char path[2 * PATH_BYTES];
+
+	snprintf(path, sizeof(path), "%stls", prefix);
+	if (!is->shares_tls && lb_difference_is_same(was, is, "tls") &&
+	    memcmp(was->tls.files, is->tls.files, LB_FILES_DIGEST_BYTES) != 0)
+		difference_walk_tls_files(w, path, &was->tls.dated, &is->tls.dated);
+	snprintf(path, sizeof(path), "%sbackend_tls", prefix);
+	if (!is->shares_backend_tls)
+		difference_walk_backend_tls(w, path, &was->backend_tls, &is->backend_tls);
+}
+
 static bool difference_is_by_order(const struct lb_rule_config *rule)
 {
 	return lb_balance_methods[rule->balance]->fallback == LB_BALANCE_BY_ORDER;
@@ -339,8 +356,9 @@ static void difference_walk_settings(struct walk *w, const char *path, struct lb
 {
 	char prefix[PATH_BYTES + 1];
 
-	/* SNI routes do not have this key. */
+	/* Routes do not have these keys. */
 	was->timeouts.handshake_ms = is->timeouts.handshake_ms;
+	was->timeouts.inspect_ms = is->timeouts.inspect_ms;
 	for (size_t i = 0; i < lb_schema_sni_route.count; i++) {
 		const struct lb_schema_key *key = &lb_schema_sni_route.keys[i];
 
@@ -350,6 +368,7 @@ static void difference_walk_settings(struct walk *w, const char *path, struct lb
 	}
 	snprintf(prefix, sizeof(prefix), "%s.", path);
 	difference_walk_check_files(w, prefix, was, is);
+	difference_walk_own_tls(w, prefix, was, is);
 }
 
 static void difference_walk_sni_route(struct walk *w, const struct lb_rule_config *was_of,
@@ -357,15 +376,20 @@ static void difference_walk_sni_route(struct walk *w, const struct lb_rule_confi
 				      const struct lb_rule_config *is_of,
 				      const struct lb_sni_config *is)
 {
+	const struct lb_schema_key *conditions = lb_schema_find(&lb_schema_route, "match");
 	char path[PATH_BYTES], backends[PATH_BYTES + sizeof(".backends")];
 	struct lb_rule_config before, after;
 
 	lb_config_sni_route_as_rule(&before, was_of, was);
 	lb_config_sni_route_as_rule(&after, is_of, is);
-	snprintf(path, sizeof(path), "sni[%s]", lb_config_sni_route_name(is));
+	snprintf(path, sizeof(path), "%s[%s]", lb_config_routes_key(is_of),
+		 lb_config_sni_route_name(is));
 	snprintf(backends, sizeof(backends), "%s.backends", path);
-	difference_walk_key(w, lb_schema_find(&lb_schema_sni_route, "names"), path, was, is);
-	difference_walk_key(w, lb_schema_find(&lb_schema_sni_route, "alpn"), path, was, is);
+	for (size_t i = 0; i < conditions->block->count; i++)
+		difference_walk_key(
+			w, lb_schema_find(&lb_schema_route, conditions->block->keys[i].name), path,
+			was, is);
+	difference_walk_key(w, conditions, path, was, is);
 	w->by_order = difference_is_by_order(&after);
 	difference_walk_backends(w, backends, (struct list){was->backends, was->backends_count},
 				 (struct list){is->backends, is->backends_count});
@@ -394,6 +418,13 @@ static bool difference_is_in_order(const struct lb_rule_config *was,
 static void difference_walk_sni(struct walk *w, const struct lb_rule_config *was,
 				const struct lb_rule_config *is)
 {
+	const char *old_key = lb_config_routes_key(was), *key = lb_config_routes_key(is);
+
+	if (was->sni_count && is->sni_count && strcmp(old_key, key) != 0)
+		difference_report_entry(w, key, NULL,
+					lb_config_routes_by_order(is)
+						? "the first route that matches wins now"
+						: "the most specific name wins now");
 	for (size_t i = 0; i < was->sni_count; i++) {
 		const char *name = lb_config_sni_route_name(&was->sni[i]);
 		const struct lb_sni_config *now = difference_find_sni_route(is, name);
@@ -401,17 +432,17 @@ static void difference_walk_sni(struct walk *w, const struct lb_rule_config *was
 		if (now)
 			difference_walk_sni_route(w, was, &was->sni[i], is, now);
 		else
-			difference_report_entry(w, "sni", name, "");
+			difference_report_entry(w, old_key, name, "");
 	}
 	for (size_t i = 0; i < is->sni_count; i++) {
 		const char *name = lb_config_sni_route_name(&is->sni[i]);
 
 		if (!difference_find_sni_route(was, name))
-			difference_report_entry(w, "sni", "", name);
+			difference_report_entry(w, key, "", name);
 	}
 	/* The order matters: if several SNI routes match a client, the first one gets it. */
 	if (!difference_is_in_order(was, is))
-		difference_report_entry(w, "sni", NULL, "the routes have another order");
+		difference_report_entry(w, key, NULL, "the routes have another order");
 }
 
 /* --- rules ------------------------------------------------------------------------------------ */
@@ -461,8 +492,11 @@ static void difference_walk_rule(struct walk *w, const struct lb_rule_config *wa
 	w->by_order = difference_is_by_order(is);
 	for (size_t i = 0; i < block->count; i++) {
 		const struct lb_schema_key *key = &block->keys[i];
-		bool has_backends = !strcmp(key->name, "backends") || !strcmp(key->name, "sni");
+		bool has_backends = !strcmp(key->name, "backends") || key->owner_offset;
 
+		/* Both lists of routes have the same field, which is compared once. */
+		if (key->owner_offset && strcmp(key->name, lb_config_routes_key(is)) != 0)
+			continue;
 		/* A backend may have new files although its keys are the same. */
 		if (!has_backends && lb_schema_is_key_equal(key, was, is))
 			continue;
@@ -473,7 +507,7 @@ static void difference_walk_rule(struct walk *w, const struct lb_rule_config *wa
 			difference_walk_backends(w, "backends",
 						 (struct list){was->backends, was->backends_count},
 						 (struct list){is->backends, is->backends_count});
-		else if (!strcmp(key->name, "sni"))
+		else if (key->owner_offset)
 			difference_walk_sni(w, was, is);
 		else
 			difference_walk_key(w, key, "", was, is);
@@ -482,11 +516,7 @@ static void difference_walk_rule(struct walk *w, const struct lb_rule_config *wa
 	difference_walk_list_file(w, "allow_list_file", &was->allow_file, &is->allow_file);
 	difference_walk_list_file(w, "deny_list_file", &was->deny_file, &is->deny_file);
 	difference_walk_check_files(w, "", was, is);
-	/* If the keys of the block have changed, that has been reported above. */
-	if (lb_difference_is_same(was, is, "tls") &&
-	    memcmp(was->tls.files, is->tls.files, LB_FILES_DIGEST_BYTES) != 0)
-		difference_walk_tls_files(w, "tls", &was->tls.dated, &is->tls.dated);
-	difference_walk_backend_tls(w, "backend_tls", &was->backend_tls, &is->backend_tls);
+	difference_walk_own_tls(w, "", was, is);
 	w->rule = NULL;
 }
 

@@ -201,8 +201,6 @@ uint64_t lb_files_look(struct lb_service *s, bool fresh)
 			continue;
 		l.rule = rule->config->name;
 		files_look_at_checks(&l, rule->check_tls);
-		if (rule->of)
-			continue;
 		if (rule->tls)
 			files_look_at(&l, "tls", lb_tls_expiries(rule->tls));
 		if (rule->backend_tls)

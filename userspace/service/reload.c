@@ -209,12 +209,14 @@ static int reload_prepare_target(struct plan *p, struct lb_rule_change *t,
 	return err ?: lb_sticky_tables_prepare(p->s, t->rule, config, &t->sticky);
 }
 
-static const struct lb_rule *reload_rule_at(void *arg, size_t i, struct lb_sni ***sni)
+static struct lb_route_choice reload_rule_at(void *arg, size_t i, struct lb_router ***router)
 {
-	struct plan *p = arg;
+	struct lb_rule_change *t = &((struct plan *)arg)->targets[i];
 
-	*sni = &p->targets[i].sni;
-	return p->targets[i].rule;
+	*router = &t->router;
+	return (struct lb_route_choice){t->rule, t->tls.clients ? t->tls.tls : t->rule->tls,
+					t->tls.backends ? t->tls.backend_tls
+							: t->rule->backend_tls};
 }
 
 static int reload_prepare_targets(struct plan *p)
@@ -238,7 +240,7 @@ static int reload_prepare(struct plan *p)
 {
 	int err = reload_prepare_targets(p);
 
-	err = err ? err : lb_rule_build_sni_routes(p->fresh, reload_rule_at, p);
+	err = err ? err : lb_rule_build_routers(p->fresh, reload_rule_at, p);
 	err = err ? err : lb_log_change_prepare(&p->log, p->s, p->fresh);
 	if (err)
 		return err;
@@ -327,7 +329,7 @@ static void reload_commit(struct plan *p)
 		lb_limits_apply(lb_cluster_limits(s->cluster), lb_clock_ns() / 1000);
 	/* The pools of new SNI routes are filled now, so flows may get there. */
 	for (size_t i = 0; i < p->count; i++)
-		lb_rule_commit_sni_routes(&p->targets[i]);
+		lb_rule_commit_router(&p->targets[i]);
 	lb_service_observe_udp(s, true);
 	lb_listen_commit(&p->listeners);
 	reload_update_flows(p);

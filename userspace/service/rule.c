@@ -29,7 +29,6 @@
 #include "tcp/session/accept.h"
 #include "tcp/sockets/keepalive.h"
 #include "tcp/sockets/segments.h"
-#include "tls/sni.h"
 #include "worker.h"
 
 /* --- build ------------------------------------------------------------------------------------ */
@@ -56,19 +55,20 @@ int lb_rule_build(struct lb_rule *rule, const struct lb_rule_config *config)
 	return err;
 }
 
-int lb_rule_build_sni_routes(const struct lb_config *config, lb_rule_at_fn rule_at, void *arg)
+int lb_rule_build_routers(const struct lb_config *config, lb_rule_at_fn rule_at, void *arg)
 {
-	LB_AUTO_FREE const struct lb_rule **sni_routes =
-		calloc(config->sni_routes_count + 1, sizeof(const struct lb_rule *));
+	LB_AUTO_FREE struct lb_route_choice *routes =
+		calloc(config->sni_routes_count + 1, sizeof(*routes));
 	size_t next = 0;
-	int err = sni_routes ? 0 : -ENOMEM;
-	struct lb_sni **sni;
+	int err = routes ? 0 : -ENOMEM;
+	struct lb_router **router;
 
 	for (size_t i = 0; i < config->sni_routes_count && !err; i++)
-		sni_routes[i] = rule_at(arg, config->rules_count + i, &sni);
+		routes[i] = rule_at(arg, config->rules_count + i, &router);
 	for (size_t i = 0; i < config->rules_count && !err; i++) {
-		(void)rule_at(arg, i, &sni);
-		err = lb_sni_new(sni, &config->rules[i], sni_routes + next);
+		const struct lb_route_choice own = rule_at(arg, i, &router);
+
+		err = lb_router_new(router, &config->rules[i], &own, routes + next);
 		next += config->rules[i].sni_count;
 	}
 	return err;
@@ -270,19 +270,19 @@ void lb_rule_commit(struct lb_service *s, struct lb_rule_change *c)
 		rule->same_host = true;
 }
 
-void lb_rule_commit_sni_routes(struct lb_rule_change *c)
+void lb_rule_commit_router(struct lb_rule_change *c)
 {
-	struct lb_sni *old = c->rule->sni;
+	struct lb_router *old = c->rule->router;
 
-	__atomic_store_n(&c->rule->sni, c->sni, __ATOMIC_RELEASE);
-	c->sni = old;
+	__atomic_store_n(&c->rule->router, c->router, __ATOMIC_RELEASE);
+	c->router = old;
 }
 
 void lb_rule_change_fini(struct lb_rule_change *c)
 {
 	lb_admission_change_fini(&c->admission);
 	lb_tls_change_fini(&c->tls);
-	lb_sni_free(&c->sni);
+	lb_router_free(&c->router);
 	lb_client_connection_limit_free(&c->client_connection_limit);
 	lb_bandwidth_limit_free(&c->bandwidth_limit);
 }
@@ -390,7 +390,7 @@ void lb_rule_free(struct lb_service *s, struct lb_rule *rule)
 	lb_bandwidth_limit_free(&rule->bandwidth_limit);
 	lb_admission_unbuild(rule);
 	lb_tls_release(rule);
-	lb_sni_free(&rule->sni);
+	lb_router_free(&rule->router);
 	lb_config_ref_put(&s->states[rule->index].source);
 	s->states[rule->index] = (struct lb_rule_state){0};
 	if (s->before_counters)

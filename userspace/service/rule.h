@@ -8,6 +8,7 @@
 #define LB_SERVICE_RULE_H
 
 #include "base/name_index.h"
+#include "rule/router.h"
 #include "service/parts/admission.h"
 #include "service/tls.h"
 #include "tcp/session/env.h"
@@ -19,15 +20,15 @@ struct lb_service;
 /* Builds what <rule>, in a free element, needs to serve <config>. 0, or -errno after a message. */
 int lb_rule_build(struct lb_rule *rule, const struct lb_rule_config *config);
 /*
- * Finds the rule or route of lb_config_all_at(config, i). For a rule, *sni is where the table of
- * its routes belongs.
+ * Finds the rule or route of lb_config_all_at(config, i), with the TLS contexts that it has for
+ * <config>. For a rule, *router is where its router belongs.
  */
-typedef const struct lb_rule *(*lb_rule_at_fn)(void *arg, size_t i, struct lb_sni ***sni);
+typedef struct lb_route_choice (*lb_rule_at_fn)(void *arg, size_t i, struct lb_router ***router);
 /*
- * Builds the tables by which the rules of <config> choose a client's SNI route. All rules and
+ * Builds the routers by which the rules of <config> choose a client's route. All rules and
  * routes have their indexes. 0 or -ENOMEM.
  */
-int lb_rule_build_sni_routes(const struct lb_config *config, lb_rule_at_fn rule_at, void *arg);
+int lb_rule_build_routers(const struct lb_config *config, lb_rule_at_fn rule_at, void *arg);
 
 /* --- listeners -------------------------------------------------------------------------------- */
 
@@ -62,7 +63,7 @@ struct lb_rule_change {
 	/* The new parts; after the commit the old ones. */
 	struct lb_admission_change admission;
 	struct lb_tls_change tls;
-	struct lb_sni *sni;
+	struct lb_router *router;
 	/* Limits of a kind that the rule has not had yet; after the commit NULL. */
 	struct lb_client_connection_limit *client_connection_limit;
 	struct lb_bandwidth_limit *bandwidth_limit;
@@ -89,7 +90,7 @@ void lb_rule_abort(struct lb_service *s, struct lb_rule_change *c);
  */
 void lb_rule_commit(struct lb_service *s, struct lb_rule_change *c);
 /* Brings the routes into force. Call this when the pools of new routes are filled. */
-void lb_rule_commit_sni_routes(struct lb_rule_change *c);
+void lb_rule_commit_router(struct lb_rule_change *c);
 void lb_rule_change_fini(struct lb_rule_change *c);
 
 /* --- retire and free -------------------------------------------------------------------------- */

@@ -35,9 +35,9 @@ static int rule_tls_build(struct lb_tls_change *c, const struct lb_rule_config *
 	struct lb_tls_problem problem = LB_TLS_PROBLEM_NONE;
 	int err = 0;
 
-	if (c->clients && config->tls.enabled)
+	if (c->clients && config->tls.enabled && !config->shares_tls)
 		err = lb_tls_new(&c->tls, config, rule->tls, rule->secrets, &problem);
-	if (!err && c->backends && config->backend_tls.enabled)
+	if (!err && c->backends && config->backend_tls.enabled && !config->shares_backend_tls)
 		err = rule_tls_build_backend(&c->backend_tls, config, &problem);
 	if (!err)
 		err = lb_check_contexts_new(&c->check_tls, config, rule->check_tls, &problem);
@@ -67,8 +67,8 @@ void lb_tls_release(struct lb_rule *rule)
 
 static bool rule_tls_wants_ktls(const struct lb_config *config)
 {
-	for (size_t i = 0; i < config->rules_count; i++) {
-		const struct lb_rule_config *rule = &config->rules[i];
+	for (size_t i = 0; i < lb_config_all_count(config); i++) {
+		const struct lb_rule_config *rule = lb_config_all_at(config, i);
 
 		if ((rule->tls.enabled && rule->tls.ktls == LB_KTLS_AUTO) ||
 		    (rule->backend_tls.enabled && rule->backend_tls.ktls == LB_KTLS_AUTO))
@@ -116,9 +116,11 @@ int lb_tls_prepare(struct lb_tls_change *c, const struct lb_rule *rule,
 	const struct lb_rule_config *was = rule->config;
 	int err;
 
-	c->clients = !lb_difference_is_same(was, config, "tls") ||
+	c->clients = was->shares_tls != config->shares_tls ||
+		     !lb_difference_is_same(was, config, "tls") ||
 		     memcmp(was->tls.files, config->tls.files, LB_FILES_DIGEST_BYTES) != 0;
-	c->backends = !lb_difference_is_same(was, config, "backend_tls") ||
+	c->backends = was->shares_backend_tls != config->shares_backend_tls ||
+		      !lb_difference_is_same(was, config, "backend_tls") ||
 		      memcmp(was->backend_tls.files, config->backend_tls.files,
 			     LB_FILES_DIGEST_BYTES) != 0;
 	err = rule_tls_build(c, config, rule);

@@ -114,7 +114,7 @@ static void check_towards_clients(struct lb_rule_config *rule, const struct posi
 	LB_AUTO(lb_tls_free) struct lb_tls *tls = NULL;
 	struct lb_tls_problem problem = LB_TLS_PROBLEM_NONE;
 
-	if (!rule->tls.enabled)
+	if (!rule->tls.enabled || rule->shares_tls)
 		return;
 	if (lb_tls_digest(&rule->tls, rule->tls.files))
 		notices->out_of_memory = true;
@@ -199,7 +199,8 @@ static void check_rule(void *arg, struct lb_rule_config *rule, size_t index,
 	at.block = "tls";
 	check_towards_clients(rule, &at, notices);
 	at.block = "backend_tls";
-	check_towards_backends(&rule->backend_tls, &at, notices);
+	if (!rule->shares_backend_tls)
+		check_towards_backends(&rule->backend_tls, &at, notices);
 	if (!rule->health_check.enabled)
 		return;
 	lb_config_each_own_check(rule, at.home, check_backend, &w);

@@ -8,13 +8,7 @@
 #include <string.h>
 #include <sys/param.h>
 
-#include "base/cleanup.h"
-
-struct route {
-	const struct lb_rule *target;
-	char **alpn; /* owned; none: the route accepts any protocol */
-	size_t alpn_count;
-};
+#include "base/array.h"
 
 /* The forms of names, and what is kept as their text. */
 enum form {
@@ -22,21 +16,21 @@ enum form {
 	PARENT,    /* *.example.org: ".example.org" */
 	ENDING,    /* **example.org: "example.org" */
 	BEGINNING, /* mail.**: "mail." */
+	PART,      /* **mail**: "mail" */
+	SOME,      /* **: "" */
 	ANY,       /* *: "" */
 	FORMS
 };
 
-/* One of the names of a route. */
+/* A pattern. */
 struct name {
 	char *text; /* owned; in lower case, without stars */
-	uint32_t route;
+	uint32_t number;
 	enum form form;
 };
 
 struct lb_sni {
-	struct route *routes;
-	size_t routes_count;
-	struct name *names; /* sorted by form, then by text, then by route */
+	struct name *names; /* sorted by form, then by text, then by number */
 	size_t names_count;
 	size_t longest[FORMS]; /* text; bounds the search for endings and beginnings */
 };
@@ -49,44 +43,34 @@ static enum form sni_form_of(const char *text)
 		return strchr(text, '*') ? BEGINNING : EXACT;
 	if (!text[1])
 		return ANY;
-	return text[1] == '*' ? ENDING : PARENT;
+	if (text[1] != '*')
+		return PARENT;
+	if (!text[2])
+		return SOME;
+	return strchr(text + 2, '*') ? PART : ENDING;
 }
 
-static int sni_add_name(struct lb_sni *sni, const char *text, uint32_t route)
+int lb_sni_new(struct lb_sni **ret)
 {
-	const char *from = text + strspn(text, "*");
-	enum form form = sni_form_of(text);
+	*ret = calloc(1, sizeof(**ret));
+	return *ret ? 0 : -ENOMEM;
+}
+
+int lb_sni_add(struct lb_sni *sni, const char *pattern, uint32_t number)
+{
+	const char *from = pattern + strspn(pattern, "*");
+	enum form form = sni_form_of(pattern);
 	size_t len = strcspn(from, "*");
-	char *copy = strndup(from, len);
+	char *copy = LB_ARRAY_GROW(sni->names, sni->names_count) ? NULL : strndup(from, len);
 
 	if (!copy)
 		return -ENOMEM;
 	for (char *c = copy; *c; c++)
 		*c = (char)tolower((unsigned char)*c);
-	sni->names[sni->names_count++] = (struct name){.text = copy, .route = route, .form = form};
+	sni->names[sni->names_count++] =
+		(struct name){.text = copy, .number = number, .form = form};
 	sni->longest[form] = MAX(sni->longest[form], len);
 	return 0;
-}
-
-static int sni_add_route(struct lb_sni *sni, const struct lb_sni_config *config,
-			 const struct lb_rule *target)
-{
-	uint32_t number = (uint32_t)sni->routes_count++;
-	struct route *route = &sni->routes[number];
-	int err = 0;
-
-	route->target = target;
-	route->alpn = calloc(config->alpn_count + 1, sizeof(char *));
-	if (!route->alpn)
-		return -ENOMEM;
-	for (; route->alpn_count < config->alpn_count; route->alpn_count++) {
-		route->alpn[route->alpn_count] = strdup(config->alpn[route->alpn_count]);
-		if (!route->alpn[route->alpn_count])
-			return -ENOMEM;
-	}
-	for (size_t i = 0; i < config->names_count && !err; i++)
-		err = sni_add_name(sni, config->names[i], number);
-	return err;
 }
 
 static int sni_compare(const void *left, const void *right)
@@ -94,42 +78,13 @@ static int sni_compare(const void *left, const void *right)
 	const struct name *a = left, *b = right;
 	int order = a->form != b->form ? (int)a->form - (int)b->form : strcmp(a->text, b->text);
 
-	return order ? order : (a->route > b->route) - (a->route < b->route);
+	return order ? order : (a->number > b->number) - (a->number < b->number);
 }
 
-static size_t sni_count_names(const struct lb_rule_config *config)
+void lb_sni_sort(struct lb_sni *sni)
 {
-	size_t n = 0;
-
-	for (size_t i = 0; i < config->sni_count; i++)
-		n += config->sni[i].names_count;
-	return n;
-}
-
-int lb_sni_new(struct lb_sni **ret, const struct lb_rule_config *config,
-	       const struct lb_rule *const *targets)
-{
-	LB_AUTO(lb_sni_free) struct lb_sni *sni = NULL;
-	int err = 0;
-
-	if (!config->sni_count) {
-		*ret = NULL;
-		return 0;
-	}
-	sni = calloc(1, sizeof(*sni));
-	if (!sni)
-		return -ENOMEM;
-	sni->routes = calloc(config->sni_count, sizeof(*sni->routes));
-	sni->names = calloc(sni_count_names(config) + 1, sizeof(*sni->names));
-	if (!sni->routes || !sni->names)
-		return -ENOMEM;
-	for (size_t i = 0; i < config->sni_count && !err; i++)
-		err = sni_add_route(sni, &config->sni[i], targets[i]);
-	if (err)
-		return err;
-	qsort(sni->names, sni->names_count, sizeof(*sni->names), sni_compare);
-	*ret = LB_TAKE_PTR(sni);
-	return 0;
+	if (sni->names_count)
+		qsort(sni->names, sni->names_count, sizeof(*sni->names), sni_compare);
 }
 
 void lb_sni_free(struct lb_sni **ps)
@@ -139,27 +94,13 @@ void lb_sni_free(struct lb_sni **ps)
 	if (!sni)
 		return;
 	*ps = NULL;
-	for (size_t i = 0; i < sni->routes_count; i++) {
-		for (size_t j = 0; j < sni->routes[i].alpn_count; j++)
-			free(sni->routes[i].alpn[j]);
-		free(sni->routes[i].alpn);
-	}
 	for (size_t i = 0; i < sni->names_count; i++)
 		free(sni->names[i].text);
-	free(sni->routes);
 	free(sni->names);
 	free(sni);
 }
 
 /* --- looking ---------------------------------------------------------------------------------- */
-
-static bool sni_takes(const struct route *route, const struct lb_client_hello *hello)
-{
-	for (size_t i = 0; i < route->alpn_count; i++)
-		if (lb_client_hello_offers(hello, route->alpn[i]))
-			return true;
-	return !route->alpn_count;
-}
 
 /* A name that is looked for: the first <len> bytes of <text>. */
 struct wanted {
@@ -192,30 +133,40 @@ static size_t sni_lower_bound(const struct lb_sni *sni, const struct wanted *w)
 	return from;
 }
 
-static const struct lb_rule *sni_look(const struct lb_sni *sni, struct wanted w,
-				      const struct lb_client_hello *hello)
+static bool sni_look(const struct lb_sni *sni, struct wanted w, lb_sni_fn fn, void *arg)
 {
 	for (size_t i = sni_lower_bound(sni, &w);
-	     i < sni->names_count && !sni_order(&sni->names[i], &w); i++) {
-		const struct route *route = &sni->routes[sni->names[i].route];
-
-		if (sni_takes(route, hello))
-			return route->target;
-	}
-	return NULL;
+	     i < sni->names_count && !sni_order(&sni->names[i], &w); i++)
+		if (fn(arg, sni->names[i].number))
+			return true;
+	return false;
 }
 
-const struct lb_rule *lb_sni_find(const struct lb_sni *sni, const struct lb_client_hello *hello)
+/* No order helps to find parts of a name, so each such pattern is tried. */
+static bool sni_look_within(const struct lb_sni *sni, const char *name, lb_sni_fn fn, void *arg)
 {
-	const char *name = hello->name, *parent = strchr(name, '.');
+	for (size_t i = sni_lower_bound(sni, &(struct wanted){PART, "", 0});
+	     i < sni->names_count && sni->names[i].form == PART; i++)
+		if (strstr(name, sni->names[i].text) && fn(arg, sni->names[i].number))
+			return true;
+	return false;
+}
+
+void lb_sni_find(const struct lb_sni *sni, const char *name, lb_sni_fn fn, void *arg)
+{
+	const char *parent = strchr(name, '.');
 	size_t len = strlen(name);
-	const struct lb_rule *found = sni_look(sni, (struct wanted){EXACT, name, len}, hello);
+	bool found = sni_look(sni, (struct wanted){EXACT, name, len}, fn, arg);
 
 	if (!found && parent && parent != name)
-		found = sni_look(sni, (struct wanted){PARENT, parent, strlen(parent)}, hello);
+		found = sni_look(sni, (struct wanted){PARENT, parent, strlen(parent)}, fn, arg);
 	for (size_t n = MIN(len, sni->longest[ENDING]); n && !found; n--)
-		found = sni_look(sni, (struct wanted){ENDING, name + len - n, n}, hello);
+		found = sni_look(sni, (struct wanted){ENDING, name + len - n, n}, fn, arg);
 	for (size_t n = MIN(len, sni->longest[BEGINNING]); n && !found; n--)
-		found = sni_look(sni, (struct wanted){BEGINNING, name, n}, hello);
-	return found ? found : sni_look(sni, (struct wanted){ANY, "", 0}, hello);
+		found = sni_look(sni, (struct wanted){BEGINNING, name, n}, fn, arg);
+	if (!found && len)
+		found = sni_look_within(sni, name, fn, arg) ||
+			sni_look(sni, (struct wanted){SOME, "", 0}, fn, arg);
+	if (!found)
+		(void)sni_look(sni, (struct wanted){ANY, "", 0}, fn, arg);
 }

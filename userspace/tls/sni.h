@@ -1,35 +1,32 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Finds the route of a rule for a TLS client: by the server name that the client asks for and,
- * among routes with the same name, by the protocols that it offers (ALPN). The order is: an exact
- * name, `*.parent`, the longest `**ending`, the longest `beginning**`, `*`. Among routes with the
- * same name, the first one in the configuration that accepts an offered protocol is taken.
+ * An index of patterns for the server names that TLS clients ask for. It finds the patterns that
+ * match a name, the most specific first: an exact name, `*.parent`, the longest `**ending`, the
+ * longest `beginning**`, `**part**` in alphabetical order, `**`, `*`. Equal patterns come in the
+ * order of their numbers.
  *
- * This module uses no descriptor, session or clock. struct lb_sni never changes: any thread may
- * read it.
+ * This module uses no descriptor, session or clock. Any thread may search a sorted index.
  */
 #ifndef LB_TLS_SNI_H
 #define LB_TLS_SNI_H
 
+#include <stdbool.h>
 #include <stdint.h>
 
-#include "config/config.h"
-#include "tls/client_hello.h"
-
-struct lb_rule;
 struct lb_sni;
 
-/*
- * Makes the search table for the routes of <config>, which it copies. <targets> are the struct
- * lb_rule of these routes, in the same order; they are borrowed. Returns 0, with *ret NULL when
- * there are no routes, or -ENOMEM.
- */
-int lb_sni_new(struct lb_sni **ret, const struct lb_rule_config *config,
-	       const struct lb_rule *const *targets);
+/* Makes an empty index. Returns 0 or -ENOMEM. */
+int lb_sni_new(struct lb_sni **ret);
+/* Adds a copy of <pattern>, which stands for <number>. Returns 0 or -ENOMEM. */
+int lb_sni_add(struct lb_sni *sni, const char *pattern, uint32_t number);
+/* To be called after the last lb_sni_add() and before the first lb_sni_find(). */
+void lb_sni_sort(struct lb_sni *sni);
 /* Does nothing if *ps is NULL. */
 void lb_sni_free(struct lb_sni **ps);
 
-/* Returns the route for the client that sent <hello>, or NULL when no route matches. */
-const struct lb_rule *lb_sni_find(const struct lb_sni *sni, const struct lb_client_hello *hello);
+/* Gets the number of a pattern that matches. True ends the search. */
+typedef bool (*lb_sni_fn)(void *arg, uint32_t number);
+/* Calls <fn> for the patterns that match <name>, which is in lower case. "": there is no name. */
+void lb_sni_find(const struct lb_sni *sni, const char *name, lb_sni_fn fn, void *arg);
 
 #endif

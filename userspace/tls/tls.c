@@ -340,6 +340,19 @@ SSL *lb_tls_accept(struct lb_tls *tls, int fd)
 	return ssl;
 }
 
+int lb_tls_bind_to_name(const struct lb_tls *tls, SSL *ssl, const char *name)
+{
+	unsigned char both[LB_TLS_CONTEXT_BYTES + UINT8_MAX], context[LB_TLS_CONTEXT_BYTES];
+	size_t len = strnlen(name, UINT8_MAX);
+
+	memcpy(both, tls->context, sizeof(tls->context));
+	memcpy(both + sizeof(tls->context), name, len);
+	if (EVP_Digest(both, sizeof(tls->context) + len, context, NULL, EVP_sha256(), NULL) != 1 ||
+	    SSL_set_session_id_context(ssl, context, sizeof(context)) != 1)
+		return -ENOMEM;
+	return 0;
+}
+
 int lb_tls_give_ticket(SSL *ssl)
 {
 	struct lb_tls *tls = SSL_is_server(ssl) ? SSL_get_ex_data(ssl, owing_index) : NULL;

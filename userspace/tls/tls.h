@@ -40,6 +40,11 @@ int lb_tls_digest(const struct lb_tls_config *config, uint8_t digest[LB_FILES_DI
  */
 SSL *lb_tls_accept(struct lb_tls *tls, int fd);
 /*
+ * Lets the client of <ssl>, which is from lb_tls_accept(), resume only sessions that were bound to
+ * the same server <name> (RFC 6066, 3). Returns 0 or -ENOMEM.
+ */
+int lb_tls_bind_to_name(const struct lb_tls *tls, SSL *ssl, const char *name);
+/*
  * Sends the client its session ticket, unless it already has one. To be called after the handshake,
  * before anything is written. Returns 1 when done. Otherwise returns what SSL_do_handshake() did:
  * the call has to be repeated, or has failed.

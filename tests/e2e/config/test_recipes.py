@@ -363,7 +363,7 @@ def test_tls_sites(page):
     for site, certificate, server in zip(SITES, certificates, SERVERS):
         shown, answer = visit_site(page, site)
         assert (shown, name_in(answer)) == (certificate, server)
-    page.wait_logged(f"rule=shop client={VISITOR}:")
+    page.wait_logged(f"rule=https/shop.example.org client={VISITOR}:")
 
 
 def test_certificates(page):

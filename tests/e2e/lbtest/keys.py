@@ -96,5 +96,10 @@ def _walk(prefix, properties):
 
 
 def of_rules():
-    """All keys of a rule, those in its blocks included, but not those that its routes inherit."""
-    return list(_walk("", _block(SCHEMA["properties"]["rules"]["items"])))
+    """
+    All keys of a rule, those in its blocks included, but not those that its routes inherit. A key
+    that `sni` and `routes` both have is listed for `sni`.
+    """
+    found = list(_walk("", _block(SCHEMA["properties"]["rules"]["items"])))
+    twice = {key.path.replace("sni", "routes", 1) for key in found if key.block == "sni"}
+    return [key for key in found if key.path not in twice]

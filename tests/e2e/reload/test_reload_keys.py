@@ -165,6 +165,9 @@ class Values:
             "backend_tls.ca": str(trusted), "backend_tls.crl": crl, "backend_tls.name": OTHER,
             "backend_tls.client_cert": str(own_client), "backend_tls.client_key": str(client.key),
             "sni[].name": "renamed", "sni[].names": ["*.example"], "sni[].alpn": ["h2"],
+            **{f"routes[].{place}{name}": value for place in ("", "match[].") for name, value in {
+                "names": [NAME], "alpn": ["h2"], "clients": ["203.0.113.0/24"], "sends": ["other"],
+                "first_bytes": ["SSH-"], "first_bytes_hex": ["38"]}.items()},
             "health_check.protocol": "dns", "health_check.dns_name": NAME,
             "health_check.expect_rcode": ["refused"],
             "health_check.path": "/other", "health_check.host": NAME,
@@ -190,6 +193,8 @@ class Values:
             "tls": {"enabled": True, **own.config(), "certificates": [own.config()]},
             "backend_tls": {"enabled": True, "ca": str(ca.cert), "name": NAME},
             "sni": [{"names": [NAME], "backends": [backend(0), {"addr": backend(1)}]}],
+            "routes": [{"name": "far", "clients": ["192.0.2.0/24"], "match": [{"sends": "tls"}],
+                        "backends": [backend(0)]}],
             "rate_limit": {"enabled": True, "connections_per_second": 1000000},
             "bandwidth_limit": {"enabled": True, "client": {"upload_per_sec": 1000000000}},
             # No check may fail often enough to take a backend out of service.
@@ -218,6 +223,7 @@ class Values:
                                            "health_check.expect": "PONG"},
             "sticky.table": {"hash_by": "name", "backends": [
                 {"addr": backend(n), "name": f"s{n}"} for n in range(2)]},
+            "sni[].refuse": {"sni": [{"names": [OTHER], "backends": []}]},
             "tls.client_crl": {"tls.client_ca": str(ca.cert)},
             "tls.client_auth": {"tls.client_ca": str(ca.cert)},
             "backend_tls.client_cert": {"backend_tls.client_key": str(client.key),

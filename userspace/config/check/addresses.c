@@ -182,8 +182,10 @@ static void addresses_complain_backend(struct check *c, enum lb_config_severity 
 	char key[KEY_BYTES], sni[KEY_BYTES / 2] = "";
 
 	if (origin.sni != NO_SNI) {
-		home = lb_yaml_at(lb_yaml_get(home, "sni"), origin.sni);
-		snprintf(sni, sizeof(sni), "sni[%zu].", origin.sni);
+		const char *list = lb_config_routes_key(&c->config->rules[origin.rule]);
+
+		home = lb_yaml_at(lb_yaml_get(home, list), origin.sni);
+		snprintf(sni, sizeof(sni), "%s[%zu].", list, origin.sni);
 	}
 	where = lb_yaml_at(lb_yaml_get(home, "backends"), index);
 	snprintf(key, sizeof(key), "rules[%u].%sbackends[%zu]", origin.rule, sni, index);

@@ -183,8 +183,9 @@ static int affinity_add_rule(struct check *c, const struct lb_rule_config *rule,
 		*m = (struct member){.rule_name = rule->name, .node = node, .rule_node = node};
 		snprintf(m->path, sizeof(m->path), "rules[%zu]", index);
 		if (i) {
-			snprintf(m->path, sizeof(m->path), "rules[%zu].sni[%zu]", index, i - 1);
-			m->node = lb_yaml_at(lb_yaml_get(node, "sni"), i - 1);
+			snprintf(m->path, sizeof(m->path), "rules[%zu].%s[%zu]", index,
+				 lb_config_routes_key(rule), i - 1);
+			m->node = lb_yaml_at(lb_yaml_get(node, lb_config_routes_key(rule)), i - 1);
 			lb_config_sni_route_as_rule(&route, rule, &rule->sni[i - 1]);
 		}
 		err = affinity_add(c, i ? &route : rule);

@@ -2,7 +2,7 @@
 /*
  * Checks whether keys that are valid on their own make sense together. Other checks have files of
  * their own: listen addresses and loops in check/addresses.c, SNI routes in
- * check/sni.c, backends that are listed twice in config/backends.c. These checks must never
+ * check/routes.c, backends that are listed twice in config/backends.c. These checks must never
  * ask the machine they run on: the result depends on the file alone.
  */
 #include "config/check/check.h"
@@ -70,7 +70,8 @@ static void check_backends(struct check *c, struct rule_in_file rule)
 
 	for (size_t i = 0; i < config->backends_count; i++)
 		draining += config->backends[i].drain;
-	if (!config->backends_count && !config->sni_count && !lb_yaml_get(rule.node, "backends"))
+	if (!config->of && !config->backends_count && !config->sni_count &&
+	    !lb_yaml_get(rule.node, "backends"))
 		check_complain(c, LB_CONFIG_ERROR, rule, NULL, "backends",
 			       "missing; expected a list");
 	else if (draining && draining == config->backends_count)
@@ -290,7 +291,7 @@ int lb_config_check(const struct lb_config *config, const struct lb_yaml_node *r
 	check_page(&c);
 	lb_config_check_health_ports(config, root, notices);
 	lb_config_check_ranges(config, root, notices);
-	err = lb_config_check_sni(config, root, notices);
+	err = lb_config_check_routes(config, root, notices);
 	err = err ? err : lb_config_check_affinity(config, root, notices);
 	return err ? err : lb_config_check_addresses(config, root, notices);
 }

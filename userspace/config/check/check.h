@@ -48,9 +48,16 @@ void lb_config_check_source(const struct lb_rule_config *rule, size_t index,
  */
 int lb_config_check_affinity(const struct lb_config *config, const struct lb_yaml_node *root,
 			     struct lb_config_notices *notices);
-/* Checks the SNI routes. Implemented in check/sni.c; called by lb_config_check(). */
-int lb_config_check_sni(const struct lb_config *config, const struct lb_yaml_node *root,
-			struct lb_config_notices *notices);
+/* Checks the routes. Implemented in check/routes.c; called by lb_config_check(). */
+int lb_config_check_routes(const struct lb_config *config, const struct lb_yaml_node *root,
+			   struct lb_config_notices *notices);
+/*
+ * Warns about the `routes` of a rule that earlier routes leave no client. Implemented in
+ * check/route_order.c; called by lb_config_check_routes().
+ */
+void lb_config_check_route_order(const struct lb_rule_config *rule, size_t index,
+				 const struct lb_yaml_node *node,
+				 struct lb_config_notices *notices);
 /*
  * Checks that listeners do not collide and that no connection loops back to its own rule.
  * Implemented in check/addresses.c; called by lb_config_check().

@@ -11,6 +11,7 @@
 #include "config/check/scheme.h"
 #include "config/portless.h"
 #include "config/schema/schema.h"
+#include "config/sni_routes.h"
 #include "config/source.h"
 
 #define KEY_BYTES 96
@@ -134,7 +135,7 @@ static void effect_check_escapes(const struct check *c)
 
 static void effect_check_tls(const struct check *c)
 {
-	if (!c->config->tls.enabled && !c->config->backend_tls.enabled &&
+	if (!lb_config_uses_tls(c->config) && !lb_config_routes_add_tls(c->config) &&
 	    c->config->missing_close_notify == LB_MISSING_CLOSE_NOTIFY_FIN)
 		effect_warn_given(c, NULL, "missing_close_notify",
 				  "does nothing without tls or backend_tls");

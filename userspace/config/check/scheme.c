@@ -47,13 +47,15 @@ void lb_config_check_scheme(const struct lb_rule_config *rule, size_t index,
 			    const struct lb_yaml_node *node, struct lb_config_notices *notices)
 {
 	const struct check c = {lb_config_is_udp(rule) ? "udp" : "tcp", notices};
+	const struct lb_yaml_node *routes = lb_yaml_get(node, lb_config_routes_key(rule));
 	char path[KEY_BYTES];
 
 	snprintf(path, sizeof(path), "rules[%zu]", index);
 	scheme_check_list(&c, node, path, "listen");
 	scheme_check_list(&c, node, path, "backends");
 	for (size_t i = 0; i < rule->sni_count; i++) {
-		snprintf(path, sizeof(path), "rules[%zu].sni[%zu]", index, i);
-		scheme_check_list(&c, lb_yaml_at(lb_yaml_get(node, "sni"), i), path, "backends");
+		snprintf(path, sizeof(path), "rules[%zu].%s[%zu]", index,
+			 lb_config_routes_key(rule), i);
+		scheme_check_list(&c, lb_yaml_at(routes, i), path, "backends");
 	}
 }

@@ -112,8 +112,9 @@ void lb_config_check_source(const struct lb_rule_config *rule, size_t index,
 			continue;
 		l.all = rule->sni[i].backends;
 		l.count = rule->sni[i].backends_count;
-		l.home = lb_yaml_at(lb_yaml_get(node, "sni"), i);
-		snprintf(l.path, sizeof(l.path), "rules[%zu].sni[%zu].backends", index, i);
+		l.home = lb_yaml_at(lb_yaml_get(node, lb_config_routes_key(rule)), i);
+		snprintf(l.path, sizeof(l.path), "rules[%zu].%s[%zu].backends", index,
+			 lb_config_routes_key(rule), i);
 		source_check_list(&l, notices);
 	}
 }

@@ -8,6 +8,7 @@
 #include "config/config.h"
 #include "config/hidden.h"
 #include "config/schema/schema.h"
+#include "config/sni_routes.h"
 
 /* Space for a field of any scalar type. */
 union any_value {
@@ -20,6 +21,7 @@ struct printer {
 	FILE *out;
 	const struct lb_config *config;    /* NULL: only a part of a configuration is printed */
 	const struct lb_rule_config *rule; /* the rule that is being printed, or NULL */
+	const void *shared; /* within a block that a route inherits: the rule's block; else NULL */
 };
 
 static const void *print_field_of(const struct lb_schema_key *key, const void *base)
@@ -57,13 +59,15 @@ bool lb_schema_is_unused(const struct lb_schema_key *key, const void *base)
 
 /*
  * A disabled block shows only keys that differ from their defaults. An enabled block shows all
- * keys, except missing values that cannot be written.
+ * keys, except missing values that cannot be written. A route shows a rare key also with its
+ * default if its rule has another value, which the route would otherwise inherit.
  */
-static bool print_is_wanted(const struct lb_schema_key *key, const void *base, bool active)
+static bool print_is_wanted(const struct printer *p, const struct lb_schema_key *key,
+			    const void *base, bool active)
 {
 	if (strcmp(key->name, "enabled") == 0)
 		return true;
-	if (lb_schema_is_unused(key, base))
+	if (lb_schema_is_unused(key, base) && (!p->shared || lb_schema_is_unused(key, p->shared)))
 		return false;
 	if (!active)
 		return !lb_schema_is_default(key, base);
@@ -92,6 +96,26 @@ static bool print_is_idle_in_route(const struct printer *p, const struct lb_sche
 		(!rule->affinity_retries && !strcmp(key->name, "affinity_retries")) ||
 		(!rule->affinity_waits && !strcmp(key->name, "affinity_waits"))) &&
 	       lb_schema_is_default(key, base);
+}
+
+/* An entry of `routes` shows only the conditions that it has, because empty ones are refused. */
+static bool print_is_no_condition(const struct lb_schema_key *key, const void *base)
+{
+	return !strcmp(key->name, "names") && lb_schema_is_default(key, base);
+}
+
+/* Returns the printer for what is below <key>. */
+static struct printer print_enter(const struct printer *p, const struct lb_schema_key *key)
+{
+	struct printer below = *p;
+
+	if (key->list)
+		below.shared = NULL;
+	else if (p->shared)
+		below.shared = print_field_of(key, p->shared);
+	else if (p->rule && lb_schema_is_inherited(key))
+		below.shared = print_field_of(lb_schema_find(&lb_schema_rule, key->name), p->rule);
+	return below;
 }
 
 /*
@@ -148,19 +172,20 @@ static void print_block(const struct lb_schema_block *block, const void *base,
 	}
 	for (size_t i = 0; i < block->count; i++) {
 		const struct lb_schema_key *key = &block->keys[i];
+		const struct printer below = key->block ? print_enter(p, key) : *p;
 
-		if (lb_schema_is_foreign(key, udp) || !print_is_wanted(key, base, active) ||
-		    print_is_idle_in_route(p, key, base) ||
+		if (lb_schema_is_foreign(key, udp) || !print_is_wanted(p, key, base, active) ||
+		    print_is_idle_in_route(p, key, base) || print_is_no_condition(key, base) ||
 		    (udp && print_is_idle_for_udp(key, base)))
 			continue;
 		fprintf(out, "%*s%s:", first && after_dash ? 0 : indent, "", key->name);
 		first = false;
 		if (key->list) {
-			print_list(key, base, p, indent, active, udp);
+			print_list(key, base, &below, indent, active, udp);
 		} else if (key->type == LB_SCHEMA_BLOCK) {
 			fputc('\n', out);
-			print_block(key->block, print_field_of(key, base), p, indent + 2, false,
-				    active, udp);
+			print_block(key->block, print_field_of(key, base), &below, indent + 2,
+				    false, active, udp);
 		} else {
 			fputc(' ', out);
 			lb_config_print_value(p->config, key, print_field_of(key, base), out);

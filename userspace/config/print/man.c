@@ -139,10 +139,11 @@ static void man_print_section(const struct lb_schema_block *block, const char *p
 	for (size_t i = 0; i < block->count; i++)
 		if (!lb_schema_is_inherited(&block->keys[i]))
 			man_print_key(&block->keys[i], out);
-	if (block != &lb_schema_sni_route)
+	if (block->keys != lb_schema_route.keys)
 		return;
 	fputs(".PP\nA route may also have these keys of its rule, which it overrides key by key:\n",
 	      out);
+	block = &lb_schema_sni_route; /* it ends with the inherited keys */
 	for (size_t i = 0; i < block->count; i++)
 		if (lb_schema_is_inherited(&block->keys[i]))
 			fprintf(out, ".BR %s %s\n", block->keys[i].name,

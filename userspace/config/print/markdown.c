@@ -202,9 +202,9 @@ static void markdown_print_section(const struct lb_schema_block *block, const ch
 	for (size_t i = 0; i < block->count; i++)
 		if (!lb_schema_is_inherited(&block->keys[i]))
 			markdown_print_row(&block->keys[i], path, out);
-	if (block == &lb_schema_sni_route)
+	if (block->keys == lb_schema_route.keys)
 		fputs("\nA route may also override [keys of its "
-		      "rule](tls.md#settings-of-a-route).\n",
+		      "rule](routes.md#settings-of-a-route).\n",
 		      out);
 }
 

@@ -36,8 +36,19 @@ bool lb_schema_list_has_flag(const struct lb_schema_key *key, const void *base)
 	return key->flag && *(const bool *)((const char *)base + key->flag_offset);
 }
 
+const char *lb_schema_list_rival(const struct lb_schema_key *key, const void *base)
+{
+	const char *owner = NULL;
+
+	if (key->owner_offset)
+		memcpy(&owner, (const char *)base + key->owner_offset, sizeof(owner));
+	return owner && strcmp(owner, key->name) != 0 ? owner : NULL;
+}
+
 size_t lb_schema_list_count(const struct lb_schema_key *key, const void *base)
 {
+	if (lb_schema_list_rival(key, base))
+		return 0;
 	return *(const size_t *)(const void *)((const char *)base + key->count_offset);
 }
 

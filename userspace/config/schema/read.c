@@ -9,6 +9,7 @@
 #include <string.h>
 #include <strings.h>
 
+#include "base/cleanup.h"
 #include "config/schema/schema.h"
 #include "config/secrets.h"
 
@@ -288,6 +289,13 @@ static void read_list(struct reader *r, const struct lb_schema_key *key,
 	}
 	if (!count)
 		return;
+	if (lb_schema_list_rival(key, base)) {
+		complain(r, LB_CONFIG_ERROR, node, "cannot be combined with %s; use one of them",
+			 lb_schema_list_rival(key, base));
+		return;
+	}
+	if (key->owner_offset)
+		memcpy(read_at(base, key->owner_offset), &key->name, sizeof(key->name));
 	items = calloc(count, key->item_size);
 	if (!items) {
 		r->err = -ENOMEM;
@@ -325,6 +333,14 @@ static void read_key(struct reader *r, const struct lb_schema_key *key,
 	r->secret = secret;
 }
 
+static bool read_is_needed(const struct lb_schema_key *key, const struct lb_yaml_node *block_node)
+{
+	for (size_t i = 0; i < LB_ARRAY_SIZE(key->or_else); i++)
+		if (key->or_else[i] && lb_yaml_get(block_node, key->or_else[i]))
+			return false;
+	return key->required || key->or_else[0];
+}
+
 static void read_absent(struct reader *r, const struct lb_schema_key *key,
 			const struct lb_yaml_node *block_node, void *base, bool active)
 {
@@ -332,8 +348,7 @@ static void read_absent(struct reader *r, const struct lb_schema_key *key,
 
 	if (active && key->implied && block_node->count)
 		*(bool *)read_at(base, key->offset) = true;
-	else if (active &&
-		 (key->required || (key->or_else && !lb_yaml_get(block_node, key->or_else))))
+	else if (active && read_is_needed(key, block_node))
 		complain(r, LB_CONFIG_ERROR, block_node, "missing; expected %s",
 			 key->list && !key->or_one
 				 ? "a list"
@@ -457,7 +472,7 @@ void lb_schema_free(const struct lb_schema_block *block, void *base)
 			lb_schema_free(key->block, field);
 		else if (!key->list)
 			lb_schema_value_free(key, field);
-		if (!key->list)
+		if (!key->list || lb_schema_list_rival(key, base))
 			continue;
 		for (size_t j = 0; j < lb_schema_list_count(key, base); j++) {
 			if (key->type == LB_SCHEMA_BLOCK)

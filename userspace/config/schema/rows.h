@@ -34,6 +34,7 @@
 #define HOST(s, f)     .type = LB_SCHEMA_HOST, .offset = FIELD(s, f, struct lb_addr)
 #define HOSTS(s, f)    .type = LB_SCHEMA_HOST, LIST(s, f, struct lb_addr), .or_one = true
 #define GIVEN(s, f)    .given_offset = FIELD(s, f, bool)
+#define OWNER(s, f)    .owner_offset = FIELD(s, f, const char *)
 #define OR(word, s, f) .flag = (word), .flag_offset = FIELD(s, f, bool)
 #define RANGE(lo, hi)  .min = (lo), .max = (hi)
 #define ITEMS(lo, hi)  .items_min = (lo), .items_max = (hi)

@@ -194,6 +194,11 @@ static const struct lb_schema_key timeouts_keys[] = {
 	{"handshake_ms", MS(lb_timeouts_config, handshake_ms), RANGE(1, HOUR), .def = "10s",
 	 EVERY_PATH, TCP_ONLY("UDP has no handshake; idle_ms ends a silent flow"), HARMLESS,
 	 .help = "Time limit for a new client to complete its PROXY header and its TLS handshake."},
+	{"inspect_ms", MS(lb_timeouts_config, inspect_ms), RANGE(1, HOUR), RARE,
+	 .otherwise = "`handshake_ms`", EVERY_PATH, TCP_ONLY("UDP has no routes; remove the key"),
+	 HARMLESS,
+	 .help = "Longest wait for the data by which a client's route is selected. See "
+		 "docs/routes.md."},
 	{"connect_ms", MS(lb_timeouts_config, connect_ms), RANGE(1, HOUR), .def = "5s", EVERY_PATH,
 	 TCP_ONLY("UDP has no connect; health_check finds silent backends"), HARMLESS,
 	 .help = "Time limit for connecting to a backend, and again for the TLS handshake with it. "
@@ -244,9 +249,9 @@ static const struct lb_schema_key timeouts_keys[] = {
 		 "leaves the decision to the kernel."},
 };
 static const struct lb_schema_block timeouts_block = {KEYS(timeouts_keys)};
-/* Without handshake_ms: a client's SNI route is known only after its ClientHello. */
+/* Without the first two, which begin before a client's route is known. */
 static const struct lb_schema_block sni_route_timeouts_block = {
-	.keys = timeouts_keys + 1, .count = LB_ARRAY_SIZE(timeouts_keys) - 1};
+	.keys = timeouts_keys + 2, .count = LB_ARRAY_SIZE(timeouts_keys) - 2};
 
 static const struct lb_schema_key queue_keys[] = {
 	{"max", NUMBER(lb_queue_config, max), RANGE(0, 65535), .def = "0", EVERY_PATH,
@@ -620,22 +625,53 @@ static const struct lb_schema_word retries_words[] = {{"each", LB_RETRIES_EACH},
  * A key that a route takes from its rule, unless it has the key itself. Such a row has no default:
  * config/sni_routes.c reads the merged value by the rule's row.
  */
-#define INHERITED                                 \
-	RARE, GIVEN(lb_sni_config, has_settings), \
-		.otherwise = "the rule's", .help = "Overrides the rule's key for this route."
+#define INHERITED_BY(flag)                                           \
+	RARE, GIVEN(lb_sni_config, flag), .otherwise = "the rule's", \
+					  .help = "Overrides the rule's key for this route."
+#define INHERITED INHERITED_BY(has_settings)
+
+static const struct lb_schema_word sends_words[] = {
+	{"tls", LB_SENDS_TLS}, {"other", LB_SENDS_OTHER}, {"nothing", LB_SENDS_NOTHING}, {NULL, 0}};
+
+/* clang-format off */
+/* The conditions of a struct lb_route_match, whose members begin with <in> in the struct <s>. */
+#define MATCH_HELLO(s, in)                                                                         \
+	{"names", .type = LB_SCHEMA_STRING, LIST(s, in names, char *), ITEMS(0, 1024),             \
+	 RANGE(1, 253),                                                                            \
+	 .help = "Host names that TLS clients ask for, also with wildcards. See docs/routes.md."}, \
+	{"alpn", .type = LB_SCHEMA_STRING, LIST(s, in alpn, char *), ITEMS(0, 16), RANGE(1, 255),  \
+	 .help = "Application protocols, `h2` for example. The client must offer one of them. "    \
+		 "Where the route terminates TLS, it must be the protocol that is agreed."}
+#define MATCH_OTHERS(s, in)                                                                        \
+	{"clients", .type = LB_SCHEMA_PREFIX, LIST(s, in clients, struct lb_prefix),               \
+	 ITEMS(0, ITEMS_ACL), RARE, .help = "Addresses and networks of clients."},                 \
+	{"first_bytes", .type = LB_SCHEMA_TEXT, LIST(s, in first_bytes, struct lb_text),           \
+	 ITEMS(0, 64), RANGE(1, LB_FIRST_BYTES_MAX), RARE,                                         \
+	 .help = "Texts with which the client's data may begin, `SSH-` for example."},             \
+	{"first_bytes_hex", .type = LB_SCHEMA_HEX, LIST(s, in first_bytes_hex, struct lb_text),    \
+	 ITEMS(0, 64), RANGE(1, LB_FIRST_BYTES_MAX), RARE,                                         \
+	 .help = "More of `first_bytes`, as pairs of hexadecimal digits."},                        \
+	{"first_bytes_at", NUMBER(s, in first_bytes_at), RANGE(0, LB_FIRST_BYTES_AT_MAX),          \
+	 .def = "0", RARE, .help = "Number of bytes that come before those of `first_bytes`."},    \
+	{"sends", .type = LB_SCHEMA_WORD, .words = sends_words, LIST(s, in sends, enum lb_sends),  \
+	 .or_one = true, ITEMS(0, 3), RARE,                                                        \
+	 .help = "What the client begins with. `tls`: a ClientHello. `other`: other data. "        \
+		 "`nothing`: it sends no data within `timeouts.inspect_ms`."}
+/* clang-format on */
+
+static const struct lb_schema_key match_keys[] = {MATCH_HELLO(lb_route_match, ),
+						  MATCH_OTHERS(lb_route_match, )};
+static const struct lb_schema_block match_block = {KEYS(match_keys)};
 
 static const struct lb_schema_key sni_keys[] = {
 	{"name", STRING(lb_sni_config, name), RANGE(1, 253), .otherwise = "the first of `names`",
 	 .help = "Name of this route in logs, metrics and `lbctl`, where it follows the rule's "
 		 "name and a slash: `web/shop`."},
-	{"names", .type = LB_SCHEMA_STRING, LIST(lb_sni_config, names, char *), ITEMS(1, 1024),
-	 RANGE(1, 253), REQUIRED,
-	 .help = "Host names that select this route, also with wildcards. See docs/tls.md."},
-	{"alpn", .type = LB_SCHEMA_STRING, LIST(lb_sni_config, alpn, char *), ITEMS(0, 16),
-	 RANGE(1, 255),
-	 .help = "Restrict the route to clients that offer one of these application protocols, "
-		 "`h2` for example."},
-	{BACKENDS(lb_sni_config), REQUIRED, .help = "Backends for the clients of this route."},
+	MATCH_HELLO(lb_sni_config, when.),
+	{BACKENDS(lb_sni_config), .or_else = {"refuse"}, .otherwise = "required without `refuse`",
+	 .help = "Backends for the clients of this route."},
+	{"refuse", BOOL(lb_sni_config, refuse), .def = "false", RARE,
+	 .help = "Refuse the clients of this route, which then has no `backends`."},
 	{"resolve", BLOCK(lb_sni_config, resolve, resolve_block), INHERITED},
 	{"balance", WORD(lb_sni_config, balance, balance_words), INHERITED},
 	{"hash_by", WORD(lb_sni_config, hash_by, hash_by_words), INHERITED},
@@ -657,8 +693,20 @@ static const struct lb_schema_key sni_keys[] = {
 	{"backups", WORD(lb_sni_config, backups, backups_words), INHERITED},
 	{"on_down", WORD(lb_sni_config, on_down, on_down_words), INHERITED},
 	{"on_up", WORD(lb_sni_config, on_up, on_up_words), INHERITED},
+	{"tls", BLOCK(lb_sni_config, tls, tls_block), INHERITED_BY(has_tls)},
+	{"backend_tls", BLOCK(lb_sni_config, backend_tls, backend_tls_block),
+	 INHERITED_BY(has_backend_tls)},
+	/* Only entries of `routes` have the keys from here on. */
+	MATCH_OTHERS(lb_sni_config, when.),
+	{"match", .type = LB_SCHEMA_BLOCK, .block = &match_block,
+	 LIST(lb_sni_config, match, struct lb_route_match), ITEMS(0, LB_ROUTE_MATCHES_MAX), RARE,
+	 .help = "Sets of conditions, of which one must hold besides those of the route itself."},
 };
-const struct lb_schema_block lb_schema_sni_route = {KEYS(sni_keys)};
+/* The keys of a match without `names` and `alpn`, and `match` itself. */
+#define ONLY_IN_ROUTES (LB_ARRAY_SIZE(match_keys) - 2 + 1)
+const struct lb_schema_block lb_schema_sni_route = {
+	.keys = sni_keys, .count = LB_ARRAY_SIZE(sni_keys) - ONLY_IN_ROUTES};
+const struct lb_schema_block lb_schema_route = {KEYS(sni_keys)};
 
 bool lb_schema_is_inherited(const struct lb_schema_key *key)
 {
@@ -693,7 +741,8 @@ static const struct lb_schema_key rule_keys[] = {
 	 HARMLESS,
 	 .help = "Settings for `protocol: udp`. A flow is the datagrams between one client port "
 		 "and its backend. See docs/udp.md."},
-	{BACKENDS(lb_rule_config), .or_else = "sni", .otherwise = "required without `sni`",
+	{BACKENDS(lb_rule_config), .or_else = {"sni", "routes"},
+	 .otherwise = "required without `sni` or `routes`",
 	 .help = "Servers that get the connections. An entry may be just an address, `- "
 		 "\"10.0.0.1:80\"`, or a mapping with more keys. With `[]`, the rule refuses "
 		 "clients until it gets a backend."},
@@ -802,18 +851,26 @@ static const struct lb_schema_key rule_keys[] = {
 	 .help = "How to end the other side's connection when a TLS stream ends without the "
 		 "closing message `close_notify`, and so may be incomplete. `reset`: with a TCP "
 		 "reset. `fin`: like a normal end."},
-	{"sni", .type = LB_SCHEMA_BLOCK, .block = &lb_schema_sni_route, ITEMS(0, 1024),
-	 LIST(lb_rule_config, sni, struct lb_sni_config), UP_TO(GRAFT, SNI),
+	{"sni", .type = LB_SCHEMA_BLOCK, .block = &lb_schema_sni_route, ITEMS(0, LB_ROUTES_MAX),
+	 LIST(lb_rule_config, sni, struct lb_sni_config), OWNER(lb_rule_config, routes_key),
+	 UP_TO(GRAFT, SNI),
 	 TCP_ONLY("names in DTLS and QUIC are not read; give each name an address and a rule of "
 		  "its own"),
-	 .help = "Routes for TLS clients by the host name they ask for, without decrypting "
-		 "anything. Clients that match no route go to `backends`. Cannot be combined with "
-		 "`tls` or `backend_tls`."},
+	 .help = "Routes for TLS clients by the host name they ask for. The most specific name "
+		 "wins. Clients that match no route go to `backends`. See docs/routes.md."},
+	{"routes", .type = LB_SCHEMA_BLOCK, .block = &lb_schema_route, ITEMS(0, LB_ROUTES_MAX),
+	 LIST(lb_rule_config, sni, struct lb_sni_config), OWNER(lb_rule_config, routes_key), RARE,
+	 UP_TO(GRAFT, SNI),
+	 TCP_ONLY("a UDP rule has one set of backends; give each set an address or a port, and a "
+		  "rule of its own"),
+	 .help = "Routes by host name, application protocol, client address or first bytes, in "
+		 "place of `sni`. The first route that matches wins. Clients that match none go to "
+		 "`backends`. See docs/routes.md."},
 	{"without_tls", WORD(lb_rule_config, without_tls, without_tls_words), .def = "refuse", RARE,
 	 EVERY_PATH, TCP_ONLY("the rule has no sni routes; remove the key"), HARMLESS,
 	 .help = "For `sni`: what happens to a client that does not speak TLS. `forward` treats it "
 		 "like a client that sends no name. `forward_silent` also does so if it is still "
-		 "silent after `timeouts.handshake_ms`. See docs/tls.md."},
+		 "silent after `timeouts.inspect_ms`. See docs/routes.md."},
 	{"rate_limit", BLOCK(lb_rule_config, rate_limit, rate_limit_block),
 	 .help = "Limits for new connections per second."},
 	{"bandwidth_limit", BLOCK(lb_rule_config, bandwidth_limit, bandwidth_limit_block),

@@ -61,8 +61,8 @@ struct lb_schema_key {
 	bool list;     /* a sequence of <type>; a single item stands for a list of one */
 	bool or_one;   /* list: it often has one item, so messages show items, not their number */
 	bool required; /* the key must be in the file, unless its block is disabled */
-	/* The key must be in the file unless its mapping has this other key. */
-	const char *or_else;
+	/* The key must be in the file unless its mapping has one of these other keys. */
+	const char *or_else[2];
 	bool implied; /* bool: true without the key, if its block has other keys */
 	bool secret;  /* no output may show the value, or text in place of its items */
 	bool rare;    /* the canonical form has the key only where the file uses it */
@@ -72,6 +72,11 @@ struct lb_schema_key {
 	size_t given_offset;
 	size_t count_offset; /* list: offset of the size_t that holds the number of items */
 	size_t item_size;    /* list: size of one item */
+	/*
+	 * list: another key fills the same field, so only one of them may have items. Offset of the
+	 * const char * that gets the name of that one; 0: the key has its field to itself.
+	 */
+	size_t owner_offset;
 	/* list: a word that may stand among the items, and the offset of the bool that it sets */
 	const char *flag;
 	size_t flag_offset;
@@ -139,6 +144,8 @@ void lb_schema_each_block(lb_schema_block_fn fn, FILE *out);
 
 /* True when the block has a key `enabled` that is false. <base> is the block's struct. */
 bool lb_schema_is_disabled(const struct lb_schema_block *block, const void *base);
+/* Returns the other key whose items are in the field of the list <key>. NULL: there is none. */
+const char *lb_schema_list_rival(const struct lb_schema_key *key, const void *base);
 /* The number of items of a list, and its <i>th item. <base> is the struct that holds the list. */
 size_t lb_schema_list_count(const struct lb_schema_key *key, const void *base);
 void *lb_schema_list_item(const struct lb_schema_key *key, const void *base, size_t i);

@@ -18,7 +18,7 @@
 
 /* The mappings, by their keys. SNI routes and `defaults` have keys of a rule. */
 #define TOP     "top "
-#define RULE    "rules sni defaults "
+#define RULE    "rules sni routes defaults "
 #define BACKEND "backends "
 #define CHECK   "health_check "
 
@@ -45,13 +45,15 @@ static const struct {
 	 "write backends"},
 	{"rules defaults ", "enabled disabled ",
 	 "a rule cannot be turned off; remove it, or set drain: true on its backends"},
-	{"sni ", "enabled disabled ",
+	{"sni routes ", "enabled disabled ",
 	 "a route cannot be turned off; remove it, or set drain: true on its backends"},
-	{"sni ", "host hosts hostname server_name server_names ", "write names"},
-	{RULE, "routes use_backend ssl_preread server_name filter_chains ",
-	 "routes by name are in sni"},
-	{"sni ", "tls ssl ", "a route passes TLS on; only a rule without sni can decrypt"},
-	{"sni ", "maxconn max_conns max_connections ",
+	{"sni routes match ", "host hosts hostname server_name server_names sni ", "write names"},
+	{"routes match ", "src allow_list ", "write clients"},
+	{"routes match ", "payload ", "write first_bytes"},
+	{RULE, "use_backend ssl_preread server_name filter_chains ", "write sni or routes"},
+	{"sni ", "clients first_bytes first_bytes_hex first_bytes_at sends match ",
+	 "this condition needs routes in place of sni"},
+	{"sni routes ", "maxconn max_conns max_connections ",
 	 "write max_connections in the rule, or backend_connection_limit for each backend"},
 	{RULE, "mode ", "write protocol: tcp or udp, or leave it out"},
 	{RULE, "algorithm method strategy scheduler lb_algo lb_policy hash least_conn ",
@@ -75,7 +77,8 @@ static const struct {
 	{RULE, "stick stick_table persistence persistence_timeout affinity ", "write sticky"},
 	{RULE, "allow whitelist ", "write allow_list"},
 	{RULE, "deny blacklist ", "write deny_list"},
-	{RULE, "acl ", "write allow_list or deny_list for addresses, or sni for host names"},
+	{RULE, "acl ",
+	 "write allow_list or deny_list to refuse clients, or routes to select backends"},
 	{RULE, "resolver resolvers ", "write resolve: {server: ..}"},
 	{RULE, "proxy_responses ", "write udp: {answers: ..}"},
 	{RULE, "proxy_upload_rate proxy_download_rate ", "write bandwidth_limit"},
@@ -94,7 +97,7 @@ static const struct {
 	{"timeouts ", "client server tunnel read write ", "write idle_ms, for both directions"},
 	{"timeouts ", "client_fin ", "write half_closed_ms"},
 	{"timeouts ", "server_fin ", "write client_closed_ms"},
-	{"timeouts ", "handshake_ms ",
+	{"timeouts ", "handshake_ms inspect_ms ",
 	 "write it in the rule: a route is known only after the handshake"},
 	{"timeouts ", "queue ", "write queue: {max: .., timeout_ms: ..} in the rule"},
 	{"timeouts ", "check ", "write health_check: {timeout_ms: ..} in the rule"},

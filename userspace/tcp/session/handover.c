@@ -40,10 +40,10 @@ static int handover_bring_to_relay(struct lb_session *s)
 	int err;
 
 	/*
-	 * The new daemon takes no flow of a rule with TLS. A reload may have turned TLS on or off
-	 * since this flow began.
+	 * The new daemon takes no flow of a rule or route with TLS. A reload may have turned TLS
+	 * on or off since this flow began.
 	 */
-	if (p->bypassed || s->rule->tls || s->rule->backend_tls || lb_tls_stage_is_used(s))
+	if (p->bypassed || lb_config_uses_tls(s->served_by->config) || lb_tls_stage_is_used(s))
 		return -EOPNOTSUPP;
 	/* When one peer has reset its connection, the rest of the flow ends in this daemon. */
 	if (!s->carrying || p->reset.on)
@@ -187,7 +187,7 @@ const struct lb_rule *lb_handover_rule(const struct lb_rule *rules, size_t count
 
 		if (!rule->config || strcmp(rule->config->name, h->rule))
 			continue;
-		return rule->tls || rule->backend_tls ? NULL : rule;
+		return lb_config_uses_tls(rule->config) ? NULL : rule;
 	}
 	return NULL;
 }

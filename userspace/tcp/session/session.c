@@ -14,15 +14,17 @@
  *            rate_limit.c
  *   slot     slot_stage.c      takes a slot in the rule's limit; while rule_limit, queue_full,
  *            rule_limit.c      there is none, the client waits         queue_timeout
+ *   route    route_stage.c     peeks at the client's first bytes, and  tls_failed,
+ *            client_hello.c    selects the rule's route for them       port_check,
+ *            router.c                                                  handshake_timeout,
+ *                                                                      unknown_name, full,
+ *                                                                      reset_by_client
  *   tls in   tls_stage.c       does the TLS handshake with the client  tls_failed, full,
  *                                                                      port_check,
  *                                                                      handshake_timeout,
  *                                                                      reset_by_client
- *   sni      sni_stage.c       peeks at the ClientHello and selects    tls_failed,
- *            client_hello.c    the rule's route for it                 port_check,
- *            sni.c                                                     handshake_timeout,
- *                                                                      unknown_name,
- *                                                                      reset_by_client
+ *   route    route_stage.c     selects a route that asks about         unknown_name, full,
+ *   again                      decrypted data                          reset_by_client
  *   select   select.c          picks a backend that is below its       no_backend, backend_limit,
  *                              limit; while all are full, the client   queue_full, queue_timeout
  *                              waits in the queue
@@ -70,14 +72,14 @@
 #include "tcp/session/proxy_protocol_stage.h"
 #include "tcp/session/recheck.h"
 #include "tcp/session/recovery.h"
+#include "tcp/session/route_stage.h"
 #include "tcp/session/session_graft.h"
 #include "tcp/session/slot_stage.h"
-#include "tcp/session/sni_stage.h"
 #include "tcp/session/target.h"
+#include "tcp/session/terms.h"
 #include "tcp/session/tls_stage.h"
 #include "tcp/session/user_timeout.h"
 #include "tcp/sockets/goodbye.h"
-#include "tcp/sockets/tls_relay.h"
 #include "tcp/table/entries.h"
 #include "tcp/table/table.h"
 #include "tls/context.h"
@@ -98,15 +100,17 @@ static enum lb_step session_carry_timeout(struct lb_session *s);
  * only for a second look at a limit (recheck.c), during which this file handles both.
  */
 #define STAGE_ADMIT 1
-#define STAGE_CARRY 8
+#define STAGE_CARRY 9
 
 static const struct stage stages[] = {
 	{"proxy_protocol_in", lb_proxy_protocol_in_enter, lb_proxy_protocol_in_event,
 	 lb_proxy_protocol_in_timeout},
 	[STAGE_ADMIT] = {"admit", lb_admit_enter, NULL, NULL},
 	{"slot", lb_slot_enter, lb_slot_event, lb_slot_end_wait},
+	{"route", lb_route_enter, lb_route_event, lb_route_timeout},
 	{"tls_in", lb_tls_in_enter, lb_tls_in_event, lb_tls_in_timeout},
-	{"sni", lb_sni_enter, lb_sni_event, lb_sni_timeout},
+	{"route_decrypted", lb_route_decrypted_enter, lb_route_decrypted_event,
+	 lb_route_decrypted_timeout},
 	{"connect", lb_connect_enter, lb_connect_event, lb_connect_timeout},
 	{"proxy_protocol_out", lb_proxy_protocol_out_enter, lb_proxy_protocol_out_event,
 	 lb_proxy_protocol_out_timeout},
@@ -167,7 +171,8 @@ enum lb_step lb_session_client_waits(struct lb_session *s, uint32_t events)
 {
 	struct lb_leg *leg = &s->pair.leg[LB_LEG_CLIENT];
 
-	if (events & (EPOLLERR | EPOLLHUP) && !lb_tls_stage_has_unread(leg)) {
+	if (events & (EPOLLERR | EPOLLHUP) && !lb_tls_stage_has_unread(leg) &&
+	    !s->pair.dir[LB_LEG_CLIENT].held) {
 		s->reason = LB_REASON_RESET_BY_CLIENT;
 		return LB_STEP_CLOSE;
 	}
@@ -356,7 +361,6 @@ static enum lb_step session_carry_timeout(struct lb_session *s)
 static struct lb_session *session_make(struct lb_flow_env *env, const struct lb_rule *rule,
 				       const struct lb_addr *client)
 {
-	const struct lb_paths paths = lb_rule_paths(rule->config);
 	struct lb_session *s = lb_slab_get(&env->slab);
 
 	if (!s)
@@ -370,16 +374,6 @@ static struct lb_session *session_make(struct lb_flow_env *env, const struct lb_
 	lb_list_init(&s->recheck);
 	lb_carrier_init(&s->pair, &env->carrier, rule->config->acceleration);
 	s->pair.backend_probes_mtu = rule->config->backends_probe_mtu;
-	lb_carrier_keep_off(&s->pair, LB_CARRIER_GRAFT, paths.obstacle[LB_CARRIER_GRAFT]);
-	lb_carrier_keep_off(&s->pair, LB_CARRIER_SOCKMAP, paths.obstacle[LB_CARRIER_SOCKMAP]);
-	/* A rule keeps its buckets when a reload removes the limit. */
-	if (rule->bandwidth_limit)
-		lb_carrier_keep_off(&s->pair, LB_CARRIER_GRAFT, LB_WHY_LIMITED);
-	/* The session keeps to this, whatever a reload changes: see terms.h. */
-	if (rule->tls || rule->backend_tls)
-		lb_carrier_fix(&s->pair, &lb_tls_relay);
-	else if (rule->same_host)
-		lb_carrier_bypass(&s->pair);
 	s->pair.end = session_on_pair_end;
 	s->pair.promoted = lb_session_on_promoted;
 	s->pair.left = lb_session_on_left;
@@ -489,7 +483,7 @@ void lb_session_close(struct lb_session *s, enum lb_reason reason, bool clean)
 	lb_tls_stage_leave(s);
 	session_leave_limits(s);
 	lb_slot_leave(s);
-	lb_sni_leave(s);
+	lb_route_leave(s);
 	lb_session_let_go(s);
 }
 
@@ -518,6 +512,8 @@ int lb_session_restore(struct lb_session **ret, struct lb_flow_env *env,
 
 	if (!s)
 		return -ENOMEM;
+	s->served_by = served_by;
+	lb_terms_take(s, NULL, NULL);
 	if (backend->same_host)
 		lb_carrier_bypass(&s->pair);
 	err = session_enter_limits(s, backend);
@@ -528,7 +524,6 @@ int lb_session_restore(struct lb_session **ret, struct lb_flow_env *env,
 		lb_slab_put(&env->slab, s);
 		return err;
 	}
-	s->served_by = served_by;
 	lb_session_locate(s, fd[LB_LEG_CLIENT]);
 	lb_slots_adopt_all(&s->slots, backend, client);
 	lb_account_sni_route(&env->account, served_by, 1);
@@ -569,7 +564,7 @@ void lb_session_take_out(struct lb_session *s, int fd[2])
 	lb_account_open(&s->env->account, s->rule, -1);
 	session_leave_limits(s);
 	lb_slot_leave(s);
-	lb_sni_leave(s);
+	lb_route_leave(s);
 	lb_session_let_go(s);
 }
 

@@ -84,11 +84,13 @@ struct lb_session {
 	uint32_t queued_ms; /* time from accept until the wait for a slot was over; 0: no wait */
 	bool awaits_slot;   /* <waiter> waits for a slot of the rule */
 	uint8_t stage;
-	uint8_t nat_why;     /* enum lb_why: why the connection is not on the path `nat` */
-	bool nat_unanswered; /* the path `nat` got no answer from the backend of this try */
-	bool has_token;      /* see lb_session_new() */
-	bool passed;         /* the admit stage has let it pass */
-	bool routed;         /* the rule had `sni` routes when the session began */
+	uint8_t nat_why;       /* enum lb_why: why the connection is not on the path `nat` */
+	bool nat_unanswered;   /* the path `nat` got no answer from the backend of this try */
+	bool has_token;        /* see lb_session_new() */
+	bool passed;           /* the admit stage has let it pass */
+	bool routed;           /* the rule had routes when the session began */
+	bool routes_decrypted; /* its route is selected after the TLS handshake */
+	bool name_is_fixed; /* the route was selected for <sni>, so the handshake must be for it */
 	bool rechecked;
 	bool stalled; /* already counted against its backend as stalled */
 	bool carrying;
@@ -96,7 +98,7 @@ struct lb_session {
 	bool first_counted;     /* the time to the backend's first byte is in the counters */
 	uint32_t hello_awaited; /* bytes of the ClientHello to wait for (SO_RCVLOWAT); 0: any */
 	uint32_t hello_looked;  /* bytes of the ClientHello peeked at, in all looks together */
-	char *sni;              /* the server name in it, for the access log; NULL: none is known */
+	char *sni;              /* the server name in it; NULL: it has none, or nothing needs it */
 };
 
 /*

@@ -13,7 +13,7 @@
 #include "backend/source/ports.h"
 #include "base/cleanup.h"
 #include "base/hash.h"
-#include "tcp/session/sni_stage.h"
+#include "tcp/session/route_stage.h"
 #include "tcp/table/away.h"
 #include "tcp/table/check/report.h"
 #include "tcp/table/entries.h"
@@ -119,7 +119,7 @@ static void graft_hand_on(struct lb_session *s)
 	flow.failed_tries = LB_TAKE_PTR(s->failed_tries);
 	flow.sni = LB_TAKE_PTR(s->sni);
 	lb_flows_away_keep(away, s->pair.graft.entry, flow);
-	lb_sni_leave(s);
+	lb_route_leave(s);
 }
 
 /*

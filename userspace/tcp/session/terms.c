@@ -9,17 +9,36 @@
 #include "tls/backend.h"
 #include "tls/tls.h"
 
+void lb_terms_take(struct lb_session *s, struct lb_tls *tls, struct lb_backend_tls *backend_tls)
+{
+	const struct lb_paths paths = lb_rule_paths(s->served_by->config);
+
+	lb_carrier_keep_off(&s->pair, LB_CARRIER_GRAFT, paths.obstacle[LB_CARRIER_GRAFT]);
+	lb_carrier_keep_off(&s->pair, LB_CARRIER_SOCKMAP, paths.obstacle[LB_CARRIER_SOCKMAP]);
+	/* A rule keeps its buckets when a reload removes the limit. */
+	if (s->rule->bandwidth_limit)
+		lb_carrier_keep_off(&s->pair, LB_CARRIER_GRAFT, LB_WHY_LIMITED);
+	if (tls || backend_tls)
+		lb_carrier_fix(&s->pair, &lb_tls_relay);
+	else if (s->rule->same_host || s->served_by->same_host)
+		lb_carrier_bypass(&s->pair);
+	if (tls && !s->pair.leg[LB_LEG_CLIENT].tls.shaken)
+		s->tls = lb_tls_hold(tls);
+	if (backend_tls)
+		s->backend_tls = lb_backend_tls_hold(backend_tls);
+}
+
+void lb_terms_take_rule(struct lb_session *s)
+{
+	lb_terms_take(s, __atomic_load_n(&s->rule->tls, __ATOMIC_ACQUIRE),
+		      __atomic_load_n(&s->rule->backend_tls, __ATOMIC_ACQUIRE));
+}
+
 void lb_terms_begin(struct lb_session *s)
 {
-	struct lb_tls *tls = __atomic_load_n(&s->rule->tls, __ATOMIC_ACQUIRE);
-	struct lb_backend_tls *backend = __atomic_load_n(&s->rule->backend_tls, __ATOMIC_ACQUIRE);
-
-	s->routed = __atomic_load_n(&s->rule->sni, __ATOMIC_ACQUIRE);
-	/* The reload may have come after the pair got its carrier, which cannot change any more. */
-	if (s->pair.carrier != &lb_tls_relay)
-		return;
-	s->tls = tls ? lb_tls_hold(tls) : NULL;
-	s->backend_tls = backend ? lb_backend_tls_hold(backend) : NULL;
+	s->routed = __atomic_load_n(&s->rule->router, __ATOMIC_ACQUIRE);
+	if (!s->routed)
+		lb_terms_take_rule(s);
 }
 
 void lb_terms_connected(struct lb_session *s)

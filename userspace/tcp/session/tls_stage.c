@@ -8,6 +8,8 @@
 #include "tcp/session/tls_stage.h"
 
 #include <errno.h>
+#include <string.h>
+#include <strings.h>
 #include <sys/ioctl.h>
 
 #include <openssl/err.h>
@@ -19,6 +21,7 @@
 #include "tcp/table/repair.h"
 #include "tls/backend.h"
 #include "tls/ktls.h"
+#include "tls/names.h"
 #include "tls/tls.h"
 
 enum shaken {
@@ -142,6 +145,9 @@ void lb_tls_stage_leave(struct lb_session *s)
 	lb_tls_relay_leave(&s->pair.leg[LB_LEG_BACKEND]);
 	lb_tls_free(&s->tls);
 	lb_backend_tls_free(&s->backend_tls);
+	/* What was decrypted to select a route, if no carrier has got it. */
+	if (!s->carrying)
+		lb_carrier_release(&s->pair.dir[LB_LEG_CLIENT]);
 }
 
 bool lb_tls_stage_is_used(const struct lb_session *s)
@@ -151,12 +157,33 @@ bool lb_tls_stage_is_used(const struct lb_session *s)
 
 /* --- in --------------------------------------------------------------------------------------- */
 
+/*
+ * Whether the handshake was for the name that the route was selected for. After a HelloRetryRequest
+ * a client sends a second ClientHello, and OpenSSL takes the name in that one.
+ */
+static bool tls_has_routed_name(const struct lb_session *s)
+{
+	const char *name =
+		SSL_get_servername(s->pair.leg[LB_LEG_CLIENT].tls.ssl, TLSEXT_NAMETYPE_host_name);
+
+	if (!s->name_is_fixed || (!name && !s->sni))
+		return true;
+	return name && s->sni && lb_tls_name_length(name) == strlen(s->sni) &&
+	       !strncasecmp(name, s->sni, strlen(s->sni));
+}
+
 static enum lb_step tls_in_step(struct lb_session *s, bool again)
 {
 	struct lb_leg *leg = &s->pair.leg[LB_LEG_CLIENT];
 
 	switch (tls_shake(s, leg, again)) {
 	case SHAKEN:
+		if (!tls_has_routed_name(s)) {
+			tls_count(s, LB_LEG_CLIENT, LB_HANDSHAKE_FAILED);
+			s->pair.detail = "another name than in its first ClientHello";
+			s->reason = LB_REASON_TLS_FAILED;
+			return LB_STEP_CLOSE;
+		}
 		tls_note_shaken(s, LB_LEG_CLIENT);
 		/*
 		 * The handshake is over, and s->tls with it: a long flow must not keep old
@@ -183,17 +210,21 @@ enum lb_step lb_tls_in_enter(struct lb_session *s)
 
 	if (!s->tls)
 		return LB_STEP_NEXT;
-	/* The client may have waited since it was accepted, for its PROXY header or for a limit. */
-	if (newest) {
+	/*
+	 * The client may have waited since it was accepted, for its PROXY header or for a limit. A
+	 * route has only just been selected, together with its context.
+	 */
+	if (newest && !s->routed) {
 		lb_tls_free(&s->tls);
 		s->tls = lb_tls_hold(newest);
 	}
 	leg->tls.ssl = lb_tls_accept(s->tls, leg->watch.fd);
-	if (!leg->tls.ssl) {
+	if (!leg->tls.ssl ||
+	    (s->name_is_fixed && lb_tls_bind_to_name(s->tls, leg->tls.ssl, s->sni ? s->sni : ""))) {
 		s->reason = LB_REASON_FULL;
 		return LB_STEP_CLOSE;
 	}
-	tls_offer_ktls(s, leg, s->rule->config->tls.ktls);
+	tls_offer_ktls(s, leg, s->served_by->config->tls.ktls);
 	lb_timer_start(s->env->carrier.loop, &s->timer, lb_session_handshake_left_ms(s));
 	/* Bytes that came right after a PROXY header cause no further event. */
 	return leg->readable ? tls_in_step(s, false) : LB_STEP_WAIT;
@@ -228,7 +259,7 @@ static enum lb_step tls_out_failed(struct lb_session *s)
 
 static void tls_start_timer(struct lb_session *s)
 {
-	lb_timer_start(s->env->carrier.loop, &s->timer, s->rule->config->timeouts.connect_ms);
+	lb_timer_start(s->env->carrier.loop, &s->timer, s->served_by->config->timeouts.connect_ms);
 }
 
 static enum lb_step tls_out_step(struct lb_session *s, bool again)
@@ -261,7 +292,9 @@ static enum lb_step tls_out_step(struct lb_session *s, bool again)
 enum lb_step lb_tls_out_enter(struct lb_session *s)
 {
 	struct lb_leg *leg = &s->pair.leg[LB_LEG_BACKEND];
-	struct lb_backend_tls *newest = __atomic_load_n(&s->rule->backend_tls, __ATOMIC_ACQUIRE);
+	const struct lb_rule *owner =
+		s->served_by->config->shares_backend_tls ? s->rule : s->served_by;
+	struct lb_backend_tls *newest = __atomic_load_n(&owner->backend_tls, __ATOMIC_ACQUIRE);
 
 	lb_terms_connected(s);
 	if (!s->backend_tls)
@@ -280,7 +313,7 @@ enum lb_step lb_tls_out_enter(struct lb_session *s)
 		s->reason = LB_REASON_FULL;
 		return LB_STEP_CLOSE;
 	}
-	tls_offer_ktls(s, leg, s->rule->config->backend_tls.ktls);
+	tls_offer_ktls(s, leg, s->served_by->config->backend_tls.ktls);
 	tls_start_timer(s);
 	return tls_out_step(s, false);
 }

@@ -21,6 +21,7 @@
 #include "tcp/sockets/tls_relay.h"
 
 #include <errno.h>
+#include <string.h>
 #include <sys/param.h>
 #include <sys/socket.h>
 
@@ -519,6 +520,26 @@ const struct lb_carrier lb_tls_relay = {
 	.quit = tls_quit,
 	.stop = tls_stop,
 };
+
+int lb_tls_relay_read_ahead(struct lb_pair *p, uint32_t most)
+{
+	struct lb_direction *dir = &p->dir[LB_LEG_CLIENT];
+	struct lb_leg *leg = &p->leg[LB_LEG_CLIENT];
+	char *data = p->env->scratch;
+	size_t have = dir->held_end, got;
+
+	if (have)
+		memcpy(data, dir->held, have);
+	while (have < most && !tls_is_over(leg) &&
+	       tls_read_record(leg, data + have, most - have, &got))
+		have += got;
+	if (have > dir->held_end) {
+		lb_carrier_release(dir);
+		if (lb_carrier_hold(dir, data, (uint32_t)have))
+			return -ENOMEM;
+	}
+	return have < most && !tls_is_over(leg);
+}
 
 void lb_tls_relay_leave(struct lb_leg *leg)
 {

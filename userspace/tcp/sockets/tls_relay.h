@@ -11,6 +11,13 @@
 
 extern const struct lb_carrier lb_tls_relay;
 
+/*
+ * Decrypts what the client has sent, before the pair is carried. The client's direction holds up to
+ * <most> bytes of it, which the backend gets first. Returns 1 if more may be read later, 0 if not,
+ * or -ENOMEM. The carrier deals with an end or a failure of the stream.
+ */
+int lb_tls_relay_read_ahead(struct lb_pair *p, uint32_t most);
+
 /* Frees the TLS state of <leg>, if it has any, without sending anything to the peer. */
 void lb_tls_relay_leave(struct lb_leg *leg);
 

@@ -212,6 +212,8 @@ static void explain_obstacle(const json_t *to, FILE *out)
 		fputs("No backend is available. `lbctl backends` shows why.", out);
 	} else if (explain_is(to, "reason", "no_source")) {
 		fputs("With `source: client`, no backend can be reached from this address.", out);
+	} else if (explain_is(to, "reason", "acl_denied")) {
+		fputs("The route refuses its clients.", out);
 	} else if (explain_is(to, "reason", "unknown_name")) {
 		fputs("The rule has no backends of its own.", out);
 	} else {
@@ -230,16 +232,62 @@ static void explain_words(const json_t *words, const char *before, FILE *out)
 			    json_string_value(json_array_get(words, i)) ?: "");
 }
 
-/* <route> is the SNI route that leads there, or NULL. <routed>: the rule has such routes. */
-static void explain_destination(const json_t *to, const json_t *route, bool routed, FILE *out)
+/* Prints a set of conditions. Returns false if it has none. */
+static bool explain_conditions(const json_t *set, const char *before, FILE *out)
+{
+	static const char *const lists[][3] = {
+		{"names", "the name ", ""},
+		{"alpn", "ALPN ", " with ALPN "},
+		{"first_bytes_hex", "the first bytes ", " with the first bytes "},
+		{"sends", "a client that sends ", " if the client sends "},
+	};
+	bool any = false;
+
+	for (size_t i = 0; i < LB_ARRAY_SIZE(lists); i++) {
+		const json_t *words = json_object_get(set, lists[i][0]);
+
+		if (!json_array_size(words))
+			continue;
+		fputs(any ? "" : before, out);
+		explain_words(words, lists[i][any ? 2 : 1], out);
+		any = true;
+	}
+	return any;
+}
+
+static void explain_route(const json_t *route, FILE *out)
+{
+	const json_t *match = json_object_get(route, "match");
+	bool any = explain_conditions(route, "For ", out);
+
+	for (size_t i = 0; i < json_array_size(match); i++) {
+		const char *before = i ? ", or for " : any ? ", and for " : "For ";
+
+		if (!explain_conditions(json_array_get(match, i), before, out))
+			fprintf(out, "%sthis address", before);
+	}
+	fputs(any || json_array_size(match) ? ": " : "For this address: ", out);
+}
+
+static bool explain_are_by_name(const json_t *routes)
+{
+	for (size_t i = 0; i < json_array_size(routes); i++)
+		if (!json_array_size(json_object_get(json_array_get(routes, i), "names")))
+			return false;
+	return true;
+}
+
+/* <route> is the route that leads there, or NULL. <routes> are the rule's, or NULL for none. */
+static void explain_destination(const json_t *to, const json_t *route, const json_t *routes,
+				FILE *out)
 {
 	bool admitted = explain_is(to, "verdict", "admitted");
 
 	fputs(admitted ? "  ok    " : "  no    ", out);
-	explain_words(json_object_get(route, "names"), "For the name ", out);
-	explain_words(json_object_get(route, "alpn"), " with ALPN ", out);
-	if (routed)
-		fputs(route ? ": " : "For other names: ", out);
+	if (route)
+		explain_route(route, out);
+	else if (routes)
+		fputs(explain_are_by_name(routes) ? "For other names: " : "Otherwise: ", out);
 	if (admitted)
 		explain_candidates(to, out);
 	else
@@ -268,9 +316,9 @@ static void explain_rule(const json_t *rule, const char *client, FILE *out)
 		explain_check(json_array_get(checks, i), out);
 	for (size_t i = 0; i < json_array_size(routes); i++)
 		explain_destination(json_object_get(json_array_get(routes, i), "destination"),
-				    json_array_get(routes, i), true, out);
+				    json_array_get(routes, i), routes, out);
 	if (json_is_object(own))
-		explain_destination(own, NULL, json_array_size(routes), out);
+		explain_destination(own, NULL, json_array_size(routes) ? routes : NULL, out);
 	explain_say(out, "        The forwarding path is %s", lb_word_or_dash(rule, "carrier"));
 	if (!explain_is(rule, "why", "none"))
 		explain_say(out, " (why=%s)", lb_word_or_dash(rule, "why"));

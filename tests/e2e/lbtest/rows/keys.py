@@ -486,6 +486,25 @@ def sni(s):
         client.opaque = True
 
 
+BEGINS_TLS = {"clients": ["0.0.0.0/0", "::/0"], "first_bytes": ["\x01"], "first_bytes_hex": ["ff"],
+              "first_bytes_at": 5, "sends": "tls"}
+
+
+@row("sni", first=tls_backends, timeouts={"inspect_ms": 3600000}, routes=[
+    {"name": "far", "clients": ["192.0.2.0/24"], "backends": [C]},
+    {"name": "app", **BEGINS_TLS, "match": [{"names": [NAME], "alpn": ["h2"], **BEGINS_TLS}],
+     "backends": [B]}])
+def routes(s):
+    for client in (s.hold("B", tls=speaks_tls(alpn=["h2"])), s.hold(tls=speaks_tls())):
+        client.opaque = True
+
+
+@row("sni", first=tls_backends, sni=[{"names": ["other.example"], "refuse": True}])
+def a_route_that_refuses(s):
+    s.hold(tls=speaks_tls()).opaque = True
+    s.expect("reset", tls=speaks_tls("other.example"), reason="acl_denied")
+
+
 @row("sni", backends=[], without_tls="forward", backend_connection_limit=1, sni=[
     {"names": ["*"], "backends": [B, C], "balance": "first", "backend_connection_limit": 2,
      "proxy_protocol": "v1", "timeouts": {"idle_ms": 2 * LATER}}])

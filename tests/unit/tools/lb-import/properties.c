@@ -12,7 +12,7 @@
 #include "base/cleanup.h"
 #include "base/hash.h"
 #include "import/promises.h"
-#include "tls/sni.h"
+#include "rule/router.h"
 
 #define FILES 500
 
@@ -125,18 +125,21 @@ static bool matches(const struct pattern *p, const char *name)
 static unsigned int routed_port(const struct lb_config *config, const char *name, bool h2)
 {
 	struct lb_client_hello hello = {.alpn = (const uint8_t *)"\2h2", .alpn_len = h2 ? 3 : 0};
-	const struct lb_rule *targets[32];
-	const struct lb_rule_config *route = NULL;
-	struct lb_sni *sni = NULL;
+	const struct lb_addr client = {.sa.sa_family = AF_INET};
+	const struct lb_greeting greeting = {.client = &client, .hello = &hello};
+	struct lb_route_choice targets[32] = {}, own = {.rule = (const void *)config->rules};
+	const struct lb_route_choice *found = &own;
+	const struct lb_rule_config *route;
+	struct lb_router *router = NULL;
 
 	snprintf(hello.name, sizeof(hello.name), "%s", name);
 	for (size_t i = 0; i < config->sni_routes_count; i++)
-		targets[i] = (const void *)&config->sni_routes[i];
-	assert_int_equal(lb_sni_new(&sni, config->rules, targets), 0);
-	if (sni)
-		route = (const void *)lb_sni_find(sni, &hello);
-	lb_sni_free(&sni);
-	route = route ?: config->rules;
+		targets[i].rule = (const void *)&config->sni_routes[i];
+	assert_int_equal(lb_router_new(&router, config->rules, &own, targets), 0);
+	if (router)
+		(void)lb_router_find(router, &greeting, &found);
+	route = (const void *)found->rule;
+	lb_router_free(&router);
 	/* Each backend has its port as its timeout, which must survive the sharing of settings. */
 	assert_int_equal(route->timeouts.connect_ms, 1 + route->backends[0].port % 2);
 	return route->backends[0].port;
