@@ -20,64 +20,15 @@
 #include "config/probe.h"
 #include "failover/rebalance.h"
 #include "failover/standby.h"
+#include "failover/watched.h"
 #include "loop/loop.h"
 #include "rule/sticky.h"
 
 /* A slow start has SLOW_STEPS steps, but none is shorter than SLOW_STEP_MS. */
 #define SLOW_STEPS   20u
 #define SLOW_STEP_MS 50u
-/* Interval at which a backend that was ejected is checked for clients that it serves. */
-#define PROOF_MS 1000u
-/* A UDP probe that meets no error for so long has passed. ARP reports a missing host after 3 s. */
-#define UDP_PROBE_MS 4000u
-
-/*
- * A backend that is watched. This lives as long as the backend, because flows may report failures
- * until then.
- */
-struct watched {
-	/*
-	 * The name under which other nodes know its checks, while they are shared:
-	 * health_name_subject().
-	 */
-	uint64_t subject;
-	bool shared;
-	struct lb_health_service *health;
-	const struct lb_rule *rule;
-	struct lb_backend *backend;    /* the backend that is watched */
-	struct lb_health_check *check; /* NULL: it has no health check */
-	bool checked_elsewhere;        /* the check has an `address` */
-	struct lb_passive passive;
-	/* the configuration that <passive> was made for */
-	struct lb_passive_health_config passive_config;
-	/* runs until the ejection ends, until a probe's time is over, or until the next proof */
-	struct lb_timer back;
-	bool unproven; /* it was ejected and is back, but connects may fail as before */
-	/* successful connects when the ejection ended; more of them prove that the backend works */
-	uint64_t served_then;
-	struct lb_timer slow;  /* next step of the slow start */
-	uint64_t slow_from_ms; /* when the slow start began */
-	/* failures that flows have reported, and the loop has not read */
-	struct lb_failures failures;
-	struct lb_rebalance rebalance;
-	/* the backend is not watched, for the time being or for good */
-	bool away;
-};
-
-struct lb_health_service {
-	struct lb_health_opts opts;
-	struct lb_health_checks *checks;
-	struct lb_rebalancer rebalancer;
-	/* atomic: other nodes have sent results, and a message to the loop is under way */
-	bool heard;
-};
 
 /* --- other nodes (cluster/opinion) ------------------------------------------------------------ */
-
-static uint64_t health_now_ms(const struct watched *w)
-{
-	return lb_loop_now_ms(w->health->opts.loop);
-}
 
 static struct lb_check_target health_target_of(const struct watched *w)
 {
@@ -189,7 +140,7 @@ static bool health_on_vouched(void *watcher, bool up, uint64_t *until_ms)
 	return true;
 }
 
-static void health_tell_sign(const struct watched *w, enum lb_health_sign sign)
+void lb_health_tell_sign(const struct watched *w, enum lb_health_sign sign)
 {
 	const struct lb_health_opts *opts = &w->health->opts;
 
@@ -207,7 +158,7 @@ static void health_on_answered(void *watcher, const char *cause)
 	if (w->shared)
 		lb_opinions_note(w->health->opts.opinions, w->subject, cause, health_now_ms(w));
 	if (cause)
-		health_tell_sign(w, LB_HEALTH_SIGN_CHECK);
+		lb_health_tell_sign(w, LB_HEALTH_SIGN_CHECK);
 }
 
 static void health_on_warned(void *watcher, const struct lb_backend *b, const char *warning)
@@ -265,12 +216,7 @@ bool lb_health_passed_since(const struct lb_backend *b, uint64_t since_ns)
 
 /* --- the log ---------------------------------------------------------------------------------- */
 
-/* Says how many of a rule's backends take flows, and how many backups wait behind them. */
-struct standing {
-	char text[128];
-};
-
-static struct standing health_log_count(const struct lb_rule *rule)
+struct standing lb_health_log_count(const struct lb_rule *rule)
 {
 	uint32_t tier = lb_select_serving(rule->select).tier, serving = 0, waiting = 0, all;
 	struct lb_pool *pool = rule->pool;
@@ -295,7 +241,7 @@ static struct standing health_log_count(const struct lb_rule *rule)
 
 static void health_log_change(const struct lb_rule *rule, const struct lb_health_change *c)
 {
-	struct standing s = health_log_count(rule);
+	struct standing s = lb_health_log_count(rule);
 	const char *name = rule->config->name;
 	char buf[LB_BACKEND_NAME_MAX];
 	const char *backend = lb_backend_describe(c->backend, buf);
@@ -310,42 +256,16 @@ static void health_log_change(const struct lb_rule *rule, const struct lb_health
 		lb_info("rule %s: backend %s is up; %s", name, backend, s.text);
 }
 
-/* <config> is NULL if a probe has failed. */
-static void health_log_ejected(const struct lb_rule *rule, const struct lb_backend *b, uint64_t ms,
-			       const struct lb_passive_health_config *config)
-{
-	struct standing s = health_log_count(rule);
-	char buf[LB_BACKEND_NAME_MAX];
-
-	if (!config) {
-		lb_warn("rule %s: backend %s is ejected for %.1f s: it still fails; %s",
-			rule->config->name, lb_backend_describe(b, buf), (double)ms / 1000, s.text);
-		return;
-	}
-	lb_warn("rule %s: backend %s is ejected for %.1f s: %s failed in %.1f s; %s",
-		rule->config->name, lb_backend_describe(b, buf), (double)ms / 1000,
-		LB_COUNTED(config->failures, "flow"), (double)config->window_ms / 1000, s.text);
-}
-
-static void health_log_returned(const struct lb_rule *rule, const struct lb_backend *b)
-{
-	struct standing s = health_log_count(rule);
-	char buf[LB_BACKEND_NAME_MAX];
-
-	lb_info("rule %s: backend %s may take flows again; %s", rule->config->name,
-		lb_backend_describe(b, buf), s.text);
-}
-
 /* --- flows of backends that go down or come up: on_down, on_up -------------------------------- */
 
-static struct lb_select *health_hold_for_cut(const struct watched *w)
+struct lb_select *lb_health_hold_for_cut(const struct watched *w)
 {
 	if (w->rule->config->on_down != LB_ON_DOWN_RESET)
 		return NULL;
 	return lb_standby_hold_for_leave(w->rule, w->backend);
 }
 
-static void health_cut_down(const struct lb_health_opts *opts, const struct lb_rule *rule,
+void lb_health_cut_down(const struct lb_health_opts *opts, const struct lb_rule *rule,
 			    struct lb_backend *b)
 {
 	/* A flow that still connects may yet find another backend. */
@@ -358,12 +278,6 @@ static void health_cut_down(const struct lb_health_opts *opts, const struct lb_r
 static void health_mark(struct watched *w, uint8_t bit, bool on)
 {
 	lb_select_mark_only(w->rule->select, w->backend, bit, on);
-	lb_rebalance_ask(&w->health->rebalancer, &w->rebalance);
-}
-
-static void health_mark_ejected(struct watched *w, bool on, enum lb_probation probation)
-{
-	lb_select_eject_only(w->rule->select, w->backend, on, probation);
 	lb_rebalance_ask(&w->health->rebalancer, &w->rebalance);
 }
 
@@ -445,7 +359,7 @@ static void health_on_change(const struct lb_health_change *c)
 {
 	struct watched *w = c->watcher;
 	struct lb_select *held =
-		c->up ? lb_standby_hold_for_return(w->rule, w->backend) : health_hold_for_cut(w);
+		c->up ? lb_standby_hold_for_return(w->rule, w->backend) : lb_health_hold_for_cut(w);
 
 	if (c->up && c->was_ms)
 		health_prevent_failback(w->rule);
@@ -459,323 +373,10 @@ static void health_on_change(const struct lb_health_change *c)
 	if (c->up)
 		lb_health_came_up(w->health, w->rule, w->backend);
 	else if (!c->paused)
-		health_cut_down(&w->health->opts, w->rule, w->backend);
+		lb_health_cut_down(&w->health->opts, w->rule, w->backend);
 	lb_select_resume(held);
 	if (!c->up)
-		health_tell_sign(w, LB_HEALTH_SIGN_DOWN);
-}
-
-/* --- passive ---------------------------------------------------------------------------------- */
-
-/*
- * Whether one more backend may be ejected: max_ejected_percent is not reached, and another backend
- * takes flows.
- */
-static bool health_may_eject(const struct watched *w)
-{
-	struct lb_pool *pool = w->rule->pool;
-	uint32_t out = 0, eligible = 0, all;
-
-	pthread_mutex_lock(&pool->lock);
-	all = pool->count;
-	for (uint32_t i = 0; i < all; i++) {
-		if (pool->backends[i] == w->backend)
-			continue;
-		out += !!(pool->backends[i]->out & LB_BACKEND_EJECTED);
-		eligible += lb_backend_is_eligible(pool->backends[i]);
-	}
-	pthread_mutex_unlock(&pool->lock);
-	return out < lb_passive_most(&w->passive_config, all) && eligible;
-}
-
-/*
- * Called when the ejection of a backend has ended, which does not prove that the backend works.
- * Clients of backups must not lose their connections for a backend that still fails. So a backend
- * without health checks has to serve a client first.
- */
-static void health_await_proof(struct watched *w)
-{
-	w->unproven = !w->check && w->rule->config->on_up == LB_ON_UP_RESET_BACKUPS;
-	w->served_then = lb_backend_served(w->backend);
-	if (w->unproven)
-		lb_timer_start(w->health->opts.loop, &w->back, PROOF_MS);
-	else
-		lb_health_came_up(w->health, w->rule, w->backend);
-}
-
-static void health_look_for_proof(struct watched *w)
-{
-	if (lb_backend_served(w->backend) == w->served_then) {
-		lb_timer_start(w->health->opts.loop, &w->back, PROOF_MS);
-		return;
-	}
-	w->unproven = false;
-	lb_health_came_up(w->health, w->rule, w->backend);
-}
-
-static void health_end_ejection(struct watched *w, enum lb_probation probation)
-{
-	bool was_out = w->passive.out;
-
-	lb_timer_stop(w->health->opts.loop, &w->back);
-	if (was_out)
-		lb_passive_return(&w->passive, &w->passive_config, health_now_ms(w));
-	__atomic_store_n(&w->backend->spared_until_ms, 0, __ATOMIC_RELAXED);
-	health_mark_ejected(w, false, probation);
-	if (was_out)
-		health_log_returned(w->rule, w->backend);
-}
-
-/*
- * Whether a client has to probe the backend first. The other clients need another backend
- * meanwhile. Where health checks decide on the one server that gets the clients, a probe would make
- * two of them serve.
- */
-static bool health_needs_probe(const struct watched *w)
-{
-	return health_may_eject(w) &&
-	       !(w->check && w->rule->config->on_up == LB_ON_UP_RESET_BACKUPS);
-}
-
-/*
- * The probe has not failed in its time. A TCP client may still be connecting, or may have left, so
- * the next one probes too. A UDP server need not answer.
- */
-static void health_on_probe_timeout(struct watched *w)
-{
-	bool passed = lb_config_is_udp(w->rule->config);
-
-	health_end_ejection(w, passed ? LB_PROBATION_NONE : LB_PROBATION_DUE);
-	if (passed)
-		lb_health_came_up(w->health, w->rule, w->backend);
-}
-
-static void health_on_return(struct lb_timer *t)
-{
-	struct watched *w = lb_container_of(t, struct watched, back);
-	struct lb_select *held;
-
-	if (w->unproven) {
-		health_look_for_proof(w);
-	} else if (!w->passive.out) {
-		health_on_probe_timeout(w);
-	} else if (health_needs_probe(w)) {
-		health_end_ejection(w, LB_PROBATION_DUE);
-	} else {
-		held = lb_standby_hold_for_return(w->rule, w->backend);
-		health_end_ejection(w, LB_PROBATION_NONE);
-		health_await_proof(w);
-		lb_select_resume(held);
-	}
-}
-
-static uint64_t health_probe_ms(const struct watched *w)
-{
-	const struct lb_rule_config *config = w->rule->config;
-	bool counts_answers = config->udp.answers && config->udp.answers != LB_ANSWERS_ANY;
-
-	if (!lb_config_is_udp(config))
-		return w->passive_config.eject_ms;
-	/* A question that stays open fails after the idle time. */
-	return UDP_PROBE_MS + (counts_answers ? config->timeouts.idle_ms : 0);
-}
-
-static void health_on_probe(void *arg)
-{
-	struct watched *w = arg;
-	struct lb_backend *held = w->backend;
-	bool probed;
-
-	/* The worker that has posted this may not have finished its step. */
-	pthread_mutex_lock(&held->pool->lock);
-	probed = lb_backend_probation(held) == LB_PROBATION_PROBED;
-	pthread_mutex_unlock(&held->pool->lock);
-	if (probed && !w->away) {
-		health_mark_ejected(w, true, LB_PROBATION_PROBED);
-		lb_timer_start(w->health->opts.loop, &w->back, health_probe_ms(w));
-	}
-	lb_pool_put(&held);
-}
-
-/* lb_backend.probe_begun */
-static int health_post_probe(struct lb_backend *b)
-{
-	struct watched *w = b->watch;
-	int err = lb_loop_post(w->health->opts.loop, health_on_probe, w);
-
-	b->holders += !err;
-	return err;
-}
-
-/* Whether the rule is meant to use one server at a time. An ejection then counts as going down. */
-static bool health_has_one_writer(const struct lb_rule_config *config)
-{
-	return config->backups == LB_BACKUPS_FIRST || lb_sticky_joins_all(&config->sticky);
-}
-
-static void health_eject(struct watched *w, uint64_t now_ms)
-{
-	const struct lb_passive_health_config *config = &w->passive_config;
-	bool probed = lb_backend_probation(w->backend);
-	uint64_t ms = lb_passive_eject(&w->passive, config, probed, now_ms);
-	struct lb_select *held =
-		health_has_one_writer(w->rule->config) ? health_hold_for_cut(w) : NULL;
-
-	w->unproven = false;
-	health_mark_ejected(w, true, LB_PROBATION_NONE);
-	lb_timer_start(w->health->opts.loop, &w->back, ms);
-	health_log_ejected(w->rule, w->backend, ms, probed ? NULL : config);
-	if (held)
-		health_cut_down(&w->health->opts, w->rule, w->backend);
-	lb_select_resume(held);
-}
-
-/* An ejection has ended early, so backends that had to be spared may be ejected now. */
-static void health_eject_spared(const struct lb_rule *rule, uint64_t now_ms)
-{
-	struct lb_backend **all = NULL;
-	uint32_t count = 0;
-
-	/* If memory is short, their next failures eject them. */
-	if (lb_pool_snapshot(rule->pool, &all, &count))
-		return;
-	for (uint32_t i = 0; i < count; i++) {
-		struct watched *w = all[i]->watch;
-
-		if (!lb_backend_is_spared(all[i], now_ms) || w->away || !w->passive.last ||
-		    w->passive.out)
-			continue;
-		if (!health_may_eject(w))
-			break;
-		health_eject(w, now_ms);
-	}
-	lb_pool_snapshot_free(&all, count);
-}
-
-static void health_on_recovered(void *arg)
-{
-	struct watched *w = arg;
-	struct lb_backend *held = w->backend;
-
-	if (!w->away && w->passive.last && (w->passive.out || lb_backend_probation(held))) {
-		__atomic_store_n(&held->recovered_ms, health_now_ms(w), __ATOMIC_RELAXED);
-		health_end_ejection(w, LB_PROBATION_NONE);
-		health_eject_spared(w->rule, health_now_ms(w));
-		lb_health_came_up(w->health, w->rule, w->backend);
-	}
-	lb_pool_put(&held);
-}
-
-void lb_health_recovered(struct lb_backend *b)
-{
-	struct watched *w = __atomic_load_n(&b->watch, __ATOMIC_ACQUIRE);
-
-	/* If memory is short, the next flow reports it. */
-	if (w && lb_loop_post(w->health->opts.loop, health_on_recovered, lb_pool_hold(b)->watch))
-		lb_pool_put(&b);
-}
-
-/*
- * Finds the backend that is to take the place of <failing>: of those that have been ejected for
- * eject_ms, the one that has waited longest. NULL: there is none, or a backend in service works.
- */
-static struct watched *health_find_relief(const struct watched *failing, uint64_t now_ms)
-{
-	struct lb_pool *pool = failing->rule->pool;
-	struct watched *best = NULL;
-	bool works = false;
-
-	pthread_mutex_lock(&pool->lock);
-	for (uint32_t i = 0; i < pool->count && !works; i++) {
-		const struct lb_backend *b = pool->backends[i];
-		struct watched *w = b->watch;
-
-		works = lb_backend_is_eligible(b) && b->tier == failing->backend->tier &&
-			!lb_backend_is_spared(b, now_ms);
-		if (lb_backend_is_only_ejected(b) && w && !w->away && w->passive.out &&
-		    w->passive.since_ms + w->passive_config.eject_ms <= now_ms &&
-		    (!best || w->passive.since_ms < best->passive.since_ms))
-			best = w;
-	}
-	pthread_mutex_unlock(&pool->lock);
-	return works ? NULL : best;
-}
-
-/*
- * The backend should be ejected, but may not be. If it accepts its clients and then fails them,
- * none of them comes to the last resort. So another backend's ejection is cut short.
- */
-static void health_spare(struct watched *w, uint64_t now_ms)
-{
-	struct watched *relief;
-
-	if (lb_backend_probation(w->backend)) {
-		health_end_ejection(w, LB_PROBATION_NONE);
-		health_await_proof(w);
-	}
-	__atomic_store_n(&w->backend->spared_until_ms, now_ms + w->passive_config.window_ms,
-			 __ATOMIC_RELAXED);
-	if (!lb_backend_is_eligible(w->backend) ||
-	    lb_backend_last_failure(w->backend) == LB_FAILURE_CONNECT)
-		return;
-	relief = health_find_relief(w, now_ms);
-	if (!relief)
-		return;
-	health_end_ejection(relief, LB_PROBATION_NONE);
-	health_eject_spared(w->rule, now_ms);
-	health_await_proof(relief);
-}
-
-/*
- * On probation, one failure ejects the backend again, unless its client may have caused it. That
- * one counts as usual, and the next client probes.
- */
-static void health_note_failure(struct watched *w, uint64_t client, uint64_t now_ms)
-{
-	bool on_probation = lb_backend_probation(w->backend);
-
-	if (!lb_passive_note(&w->passive, &w->passive_config, client, now_ms) &&
-	    (!on_probation || client)) {
-		if (on_probation)
-			health_end_ejection(w, LB_PROBATION_DUE);
-	} else if (health_may_eject(w)) {
-		health_eject(w, now_ms);
-	} else {
-		health_spare(w, now_ms);
-	}
-}
-
-static void health_on_failures(void *arg)
-{
-	struct watched *w = arg;
-	struct lb_backend *held = w->backend;
-	uint64_t now = health_now_ms(w);
-	LB_AUTO(lb_failures_free) struct lb_failure *all = lb_failures_take(&w->failures);
-	bool own = false; /* a failure that no client can have caused */
-
-	if (!w->away && w->check)
-		lb_health_check_doubt(w->check);
-	for (struct lb_failure *f = all; f && !w->away && w->passive.last; f = f->next)
-		health_note_failure(w, f->client, now);
-	for (const struct lb_failure *f = all; f && !own; f = f->next)
-		own = !f->client;
-	if (!w->away && own)
-		health_tell_sign(w, LB_HEALTH_SIGN_CONNECT);
-	lb_pool_put(&held);
-}
-
-void lb_health_failed(const struct lb_rule *rule, struct lb_backend *b, uint64_t client)
-{
-	struct watched *w = __atomic_load_n(&b->watch, __ATOMIC_ACQUIRE);
-
-	if (!w || lb_failures_add(&w->failures, client) <= 0)
-		return;
-	lb_pool_hold(b);
-	if (!lb_loop_post(w->health->opts.loop, health_on_failures, w))
-		return;
-	/* If memory is short, this failure is lost, and the next one wakes the loop. */
-	lb_failures_drop(&w->failures);
-	lb_pool_put(&b);
+		lb_health_tell_sign(w, LB_HEALTH_SIGN_DOWN);
 }
 
 /* --- create and free -------------------------------------------------------------------------- */
@@ -800,7 +401,7 @@ static struct watched *health_watched_new(struct lb_health_service *h, const str
 	w->rule = rule;
 	w->backend = b;
 	w->away = true;
-	lb_timer_init(&w->back, health_on_return);
+	lb_timer_init(&w->back, lb_ejection_on_timer);
 	lb_timer_init(&w->slow, health_on_step);
 	lb_rebalance_init(&w->rebalance, rule);
 	return w;
@@ -821,7 +422,7 @@ static void health_forget(struct watched *w)
 	if (w->passive.out)
 		lb_passive_return(&w->passive, &w->passive_config, health_now_ms(w));
 	if (lb_backend_is_unproven(w->backend))
-		health_mark_ejected(w, false, LB_PROBATION_NONE);
+		lb_ejection_mark(w, false, LB_PROBATION_NONE);
 	__atomic_store_n(&w->backend->found_down, false, __ATOMIC_RELAXED);
 	if (!!(w->backend->out & LB_BACKEND_DOWN) != unknown)
 		health_mark(w, LB_BACKEND_DOWN, unknown);
@@ -883,7 +484,7 @@ static int health_renew_passive(struct watched *w)
 	lb_passive_fini(&w->passive);
 	w->passive_config = (struct lb_passive_health_config){0};
 	if (lb_backend_is_unproven(w->backend))
-		health_mark_ejected(w, false, LB_PROBATION_NONE);
+		lb_ejection_mark(w, false, LB_PROBATION_NONE);
 	return is->enabled ? health_init_passive(w) : 0;
 }
 
@@ -955,7 +556,7 @@ int lb_health_watch(struct lb_health_service *h, const struct lb_rule *rule, str
 		if (!w)
 			return -ENOMEM;
 		b->unwatch = health_watched_free;
-		b->probe_begun = health_post_probe;
+		b->probe_begun = lb_ejection_post_probe;
 		__atomic_store_n(&b->watch, w, __ATOMIC_RELEASE);
 	}
 	return w->away ? health_begin(w) : 0;
@@ -1009,7 +610,7 @@ static void health_restore_passive(struct watched *w, const struct lb_health_kno
 		return;
 	lb_passive_restore(&w->passive, known->ejected_times,
 			   now + (known->ejected_ms < most ? known->ejected_ms : most));
-	health_mark_ejected(w, true, LB_PROBATION_NONE);
+	lb_ejection_mark(w, true, LB_PROBATION_NONE);
 	lb_timer_start(w->health->opts.loop, &w->back, w->passive.until_ms - now);
 }
 
@@ -1024,7 +625,7 @@ void lb_health_restore(struct lb_backend *b, const struct lb_health_known *known
 		health_mark_checked(w, known->up, false);
 		/* It may have gone down when the other daemon had already lent its flows. */
 		if (!known->up && lb_backend_active(b))
-			health_cut_down(&w->health->opts, w->rule, b);
+			lb_health_cut_down(&w->health->opts, w->rule, b);
 	}
 	now = health_now_ms(w);
 	if (known->slow_ms && known->slow_ms < now && w->rule->config->health_check.slow_start_ms) {
