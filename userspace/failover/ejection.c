@@ -16,8 +16,8 @@
 #define UDP_PROBE_MS 4000u
 
 /* <config> is NULL if a probe has failed. */
-static void ejection_log_ejected(const struct lb_rule *rule, const struct lb_backend *b, uint64_t ms,
-			       const struct lb_passive_health_config *config)
+static void ejection_log_ejected(const struct lb_rule *rule, const struct lb_backend *b,
+				 uint64_t ms, const struct lb_passive_health_config *config)
 {
 	struct standing s = lb_health_log_count(rule);
 	char buf[LB_BACKEND_NAME_MAX];
@@ -307,14 +307,17 @@ static void ejection_spare(struct watched *w, uint64_t now_ms)
 
 /*
  * On probation, one failure ejects the backend again, unless its client may have caused it. That
- * one counts as usual, and the next client probes.
+ * one counts as usual, and the next client probes. A UDP probe fails only after a whole idle time,
+ * so where one failure is to be enough, it is.
  */
 static void ejection_note_failure(struct watched *w, uint64_t client, uint64_t now_ms)
 {
 	bool on_probation = lb_backend_probation(w->backend);
+	bool decides =
+		!client || (lb_config_is_udp(w->rule->config) && w->passive_config.failures == 1);
 
 	if (!lb_passive_note(&w->passive, &w->passive_config, client, now_ms) &&
-	    (!on_probation || client)) {
+	    !(on_probation && decides)) {
 		if (on_probation)
 			ejection_end(w, LB_PROBATION_DUE);
 	} else if (ejection_may_eject(w)) {

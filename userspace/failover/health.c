@@ -266,7 +266,7 @@ struct lb_select *lb_health_hold_for_cut(const struct watched *w)
 }
 
 void lb_health_cut_down(const struct lb_health_opts *opts, const struct lb_rule *rule,
-			    struct lb_backend *b)
+			struct lb_backend *b)
 {
 	/* A flow that still connects may yet find another backend. */
 	if (rule->config->on_down == LB_ON_DOWN_RESET)

@@ -211,6 +211,23 @@ def test_a_backend_that_never_answers_is_ejected_and_returns(udp, every_error):
                "the stream is at the primary")
 
 
+def test_one_flow_probes_a_silent_backend_and_an_answer_brings_it_back(udp):
+    off = [True]
+    udp.server(0, answer=lambda seen: [] if off else [seen.data])
+    udp.server(1)
+    udp.enter(crowd(udp.net))
+    d = udp.start(udp.rule(back=(0, {"addr": udp.backend(1), "backup": True}), udp={"answers": 1},
+                           timeouts={"idle_ms": 1500},
+                           passive_health={"failures": 1, "eject_ms": 100, "backoff": False}))
+    assert [udp.client(addr=member(n)).tell().backend for n in range(2)] == [0, 0]
+    wait_until(lambda: d.count_log("may take flows again"), 2 * WAIT, "the end of the ejection")
+    assert [udp.client().tell().backend for _ in range(4)] == [0, 1, 1, 1]
+    off.clear()
+    wait_until(lambda: d.count_log("it still fails"), 2 * WAIT, "the second ejection")
+    wait_until(lambda: [udp.client().ask().backend for _ in range(4)] == [0] * 4, WAIT,
+               "the backend has its share")
+
+
 def test_a_one_way_stream_outlives_more_failures_than_retries(udp, every_error):
     udp.serve(2, answer=silent)
     udp.start(udp.rule(back=(0, 1), retries=1, udp={"answers": 0}, timeouts={"idle_ms": HOUR}))
