@@ -6,6 +6,7 @@ at the daemon, and a busy machine delays both. Servers change only while no clie
 import asyncio
 import contextlib
 import itertools
+import random
 import time
 from dataclasses import dataclass, field
 
@@ -172,8 +173,10 @@ class Story:
             await side.finish()
 
     def _new_sources(self, count):
+        """The same in each run, but without a pattern that a weak hash would follow."""
         network = next(self.networks) * 8
-        return [f"10.82.{network + i % 7}.{1 + i * 37 % 251}" for i in range(count)]
+        return [f"10.82.{network + n // 250}.{1 + n % 250}"
+                for n in random.Random(network).sample(range(8 * 250), count)]
 
     async def _meet_clients(self, keep=False):
         """
