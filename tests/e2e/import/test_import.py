@@ -5,10 +5,13 @@ has a story here, which must hold under HAProxy or nginx, and under the daemon w
 lb-import. lbtest/compared.py explains the letters.
 """
 import contextlib
+import select
 
 import pytest
 
-from lbtest.compared import FILES, WAIT, Stage, lives, start_imported, start_original, wait_cut
+from lbtest.compared import (FILES, PORT, WAIT, Stage, lives, start_imported, start_original,
+                             wait_cut)
+from lbtest.net import LB_ADDR
 from lbtest.process import wait_until
 
 STORIES = {}
@@ -101,6 +104,43 @@ def a_client_moves_when_its_server_is_down_and_does_not_move_back(s):
     assert s.clients(3) == other * 3
 
 
+def asking(s, port=PORT):
+    """A client that has sent its request, and has not read the answer yet."""
+    conn = s.stack.enter_context(s.net.connect(LB_ADDR[4], port, WAIT))
+    conn.sendall(b"hello\n")
+    return conn
+
+
+def waits(*conns):
+    """Whether nothing happens to these clients for longer than the files' `timeout connect`."""
+    return not select.select(conns, [], [], 0.5)[0]
+
+
+@story("maxconn.cfg")
+def clients_wait_for_a_frontend_and_for_the_process_without_a_time_limit(s):
+    held = [s.hold("A"), s.hold("A")]
+    third, at_b = asking(s), asking(s, PORT + 1)
+    assert at_b.recv(1) == b"B" and waits(third)
+    held.pop().close()
+    assert third.recv(1) == b"A"
+    fourth = asking(s, PORT + 1)
+    assert waits(fourth)
+    held.pop().close()
+    assert fourth.recv(1) == b"B"
+
+
+@story("stick_redispatch.cfg")
+def a_client_keeps_a_server_that_restarts_and_leaves_it_at_the_last_retry(s):
+    own = s.clients(1)
+    s.servers[own].refuse()
+    client = asking(s)
+    assert waits(client)
+    s.servers[own].listen()
+    assert client.recv(1).decode() == own
+    s.servers[own].refuse()
+    assert s.clients(2) == "AB".replace(own, "") * 2
+
+
 @story("sni_routes.cfg")
 def each_route_has_its_own_header_and_fails_alone(s):
     names = "MAIL.example.org", "www.example.org", "a.b.example.org", "example.org", None
@@ -140,6 +180,14 @@ def the_backup_serves_at_once_and_keeps_its_connections(s):
     s.servers["A"].listen()
     wait_until(lambda: s.clients(1) == "A", WAIT, "the server returns", 0.2)
     assert s.clients(3) == "AAA" and lives(at_b)
+
+
+@story("one_try.conf")
+def the_backup_serves_only_after_max_fails(s):
+    s.servers["A"].refuse()
+    assert s.clients(2) == "--"
+    s.wait_down("A")
+    assert s.clients(2) == "BB"
 
 
 @story("hostnames.conf")

@@ -1,9 +1,8 @@
 # Imported from original. `man lb-import` says what differs for every file.
-# original:2: note: `maxconn` now holds for each rule, not for all together
 # original:3: note: `log`: the access log has its own format, and covers all rules
 # original:23: note: `stats auth`: dashboard and metrics are at `admin.metrics` instead, by default
 #   127.0.0.1:9091
-# original:55: note: `server`: variables stay variables: set them for --check, and for the service
+# original:58: note: `server`: variables stay variables: set them for --check, and for the service
 #   in /etc/default/layer4-lb
 # original:4: note: left out, because clients do not notice it: daemon (line 4)
 
@@ -19,15 +18,15 @@ health_ports:
         body: "layer4-lb has its dashboard and metrics at admin.metrics.\n"
 
 defaults:
-  queue: {max: 2000, timeout_ms: 1h}
   timeouts: {connect_ms: 4s, idle_ms: 30min, half_closed_ms: 0}
   health_check: {interval_ms: 3s, fast_interval_ms: 3s, timeout_ms: 1500ms, fall: 3, rise: 2}
   retries: 1
   on_down: reset
-  max_connections: 2000
+  shared_limits:
+    - {name: global-primary, max_connections: 2000}
+  rule_queue: {max: 65535, timeout_ms: 0}
 
 rules:
-  # original:2: note: clients above this `maxconn` now wait only as long as for a server
   - name: primary
     listen: ["0.0.0.0:5000", "[::]:5001"]
     backends:
@@ -49,7 +48,7 @@ rules:
     retries: 3
     redispatch: false
 
-  # original:37: note: `option mysql-check`: the check sends the same bytes; `protocol: mysql` could
+  # original:40: note: `option mysql-check`: the check sends the same bytes; `protocol: mysql` could
   #   also query
   - name: galera
     listen: "10.0.0.100:3306"
@@ -58,7 +57,7 @@ rules:
       - {name: two, addr: "10.0.1.2:3306", backup: true}
       - {name: three, addr: "10.0.1.3:3307", backup: true, drain: true}
     balance: least_connections
-    timeouts: {keepalive_ms: 2h}
+    timeouts: {keepalive_ms: 5min, keepalive_interval_ms: 30s, keepalive_probes: 4}
     health_check:
       steps:
         - {expect_pattern: "(?s)^..\\x00\\x00[^\\xff]"}

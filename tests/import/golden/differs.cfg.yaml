@@ -1,4 +1,4 @@
-# Imported from original, with 15 differences. `man lb-import` says what differs for every file.
+# Imported from original, with 14 differences. `man lb-import` says what differs for every file.
 # original:10: differs: `http-request` has no counterpart and is left out [security]
 # original:9: differs: `bind`: /run/web.sock is left out: a rule listens only on IP addresses
 #   [outage]
@@ -39,13 +39,13 @@ rules:
       timeout_ms: 1s
       fall: 3
 
-  # original:22: differs: `balance rdp-cookie` has no counterpart: servers take turns [other]
+  # original:22: differs: `balance rdp-cookie` has no counterpart: servers take turns [routing]
+  # original:28: differs: `stick on`: clients can stick only by their address, without a condition
+  #   [routing]
   # original:26: differs: `tcp-request connection reject`: a client above the rate still gets 20 new
   #   connections a second; HAProxy refuses all of them [other]
   # original:27: differs: `tcp-request content reject`: this condition cannot be carried over, so
   #   clients that it rejects may now be served [other]
-  # original:28: differs: `stick on`: clients can stick only by their address, without a condition
-  #   [other]
   # original:23: differs: `timeouts.connect_ms` can be at most 1h [timing]
   - name: mqtt
     listen: "0.0.0.0:1883"
@@ -57,7 +57,6 @@ rules:
     health_check: {interval_ms: 2s, fast_interval_ms: 2s, timeout_ms: 2s, fall: 500}
     rate_limit: {connections_per_second: 20, burst: 200}
 
-  # original:39: differs: `server`: the option `maxqueue` has no counterpart and is left out [other]
   # original:39: note: `server`: HAProxy ignores what follows an empty word, so it is left out
   - name: secure
     listen: "0.0.0.0:443"

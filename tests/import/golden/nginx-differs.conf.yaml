@@ -7,18 +7,18 @@ health_ports:
   - {listen: ["0.0.0.0:7"], greeting: hello}
 
 defaults:
-  timeouts: {connect_ms: 1min, idle_ms: 10min}
+  timeouts: {connect_ms: 1min, half_closed_ms: 1s, client_closed_ms: 1s, idle_ms: 10min}
   retries: each
 
 rules:
+  # original:7: differs: `hash`: this method has no counterpart: servers take turns [routing]
   # original:8: differs: `server`: the weights are rounded, as they may be at most 256 [routing]
+  # original:9: differs: `server`: `max_fails` and `fail_timeout` hold for all servers together, so
+  #   they are those of 10.0.0.1:443 [routing]
   # original:2: differs: `map`: this entry is left out: wildcards cannot say its regular expression
   #   [other]
   # original:4: differs: `map`: clients without a name now go to the default [other]
-  # original:7: differs: `hash`: this method has no counterpart: servers take turns [other]
   # original:8: differs: `server`: `slow_start=5s` has no counterpart and is left out [other]
-  # original:9: differs: `server`: `max_fails` and `fail_timeout` hold for all servers together, so
-  #   they are those of 10.0.0.1:443 [other]
   # original:12: differs: `proxy_download_rate`: this rate now holds for all connections of a client
   #   together [timing]
   # original:10: note: `server`: the daemon's user must be allowed to write to /run/a.sock

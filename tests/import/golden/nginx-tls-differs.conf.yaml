@@ -27,7 +27,12 @@ rules:
       prefer_client_ciphers: true
       client_ca: /etc/ssl/named.pem
       verify_depth: 1
-    timeouts: {handshake_ms: 1min, connect_ms: 1min, idle_ms: 10min}
+    timeouts:
+      handshake_ms: 1min
+      connect_ms: 1min
+      half_closed_ms: 1s
+      client_closed_ms: 1s
+      idle_ms: 10min
     backend_tls:
       ca: /etc/ssl/own.pem
       verify_depth: 1

@@ -3,7 +3,12 @@
 
 defaults:
   retries: each
-  timeouts: {handshake_ms: 1min, connect_ms: 1min, idle_ms: 10min}
+  timeouts:
+    handshake_ms: 1min
+    connect_ms: 1min
+    half_closed_ms: 1s
+    client_closed_ms: 1s
+    idle_ms: 10min
   missing_close_notify: fin
 
 rules:

@@ -1,7 +1,7 @@
 # Imported from original. `man lb-import` says what differs for every file.
 # original:5: note: `access_log`: the access log has its own format, and covers all rules
 # original:1: note: left out, because clients do not notice it: worker_processes (line 1), events
-#   (2), http (3), reuseport (25)
+#   (2), http (3), zone (11), reuseport (26)
 
 access_log: {path: "udp://192.0.2.9", facility: local1}
 
@@ -14,7 +14,7 @@ defaults:
     backoff: false
     connects_only: true
     max_ejected_percent: 100
-  timeouts: {connect_ms: 3s}
+  timeouts: {connect_ms: 3s, half_closed_ms: 1s, client_closed_ms: 1s}
 
 rules:
   - name: dns-udp
@@ -43,7 +43,6 @@ rules:
     on_down: keep
     timeouts: {idle_ms: 20s}
 
-  # original:11: note: `server`: `max_conns` now holds for all workers together
   - name: db
     listen: "0.0.0.0:5432"
     backends:
@@ -61,7 +60,12 @@ rules:
       ciphers: "HIGH:!aNULL:!MD5"
       groups: system
       prefer_client_ciphers: true
-    timeouts: {handshake_ms: 1min, keepalive_ms: 30min, idle_ms: 10min}
+    timeouts:
+      handshake_ms: 1min
+      keepalive_ms: 30min
+      keepalive_interval_ms: 20s
+      keepalive_probes: 10
+      idle_ms: 10min
     missing_close_notify: fin
     allow_list: ["10.0.0.0/8"]
     deny_list: ["10.1.2.3"]

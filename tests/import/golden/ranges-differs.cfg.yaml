@@ -6,7 +6,7 @@ defaults:
 
 rules:
   # original:7: differs: `option redispatch`: at a port of a range, a client gets no other server
-  #   when one without a port fails; list the ports one by one in `listen` to get that [other]
+  #   when one without a port fails; list the ports one by one in `listen` to get that [outage]
   - name: range
     listen: "0.0.0.0:8000-8001"
     backends:
@@ -14,7 +14,7 @@ rules:
       - {name: b, addr: "10.0.0.2"}
 
   # original:18: differs: `option redispatch`: at a port of a range, a client gets no other server
-  #   when one without a port fails; list the ports one by one in `listen` to get that [other]
+  #   when one without a port fails; list the ports one by one in `listen` to get that [outage]
   - name: mixed
     listen: ["0.0.0.0:21", "0.0.0.0:30000-30999"]
     backends:
@@ -41,7 +41,7 @@ rules:
     retries: 0
 
   # original:44: differs: `server`: this server now gets only ports on which the rule listens, not
-  #   any port that a PROXY header names [other]
+  #   any port that a PROXY header names [outage]
   - name: behind-a-proxy
     listen: ["0.0.0.0:8040", "0.0.0.0:8041"]
     accept_proxy_protocol: ["0.0.0.0/0", "::/0"]

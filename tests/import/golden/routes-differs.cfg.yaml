@@ -1,4 +1,4 @@
-# Imported from original, with 6 differences. `man lb-import` says what differs for every file.
+# Imported from original, with 5 differences. `man lb-import` says what differs for every file.
 
 defaults:
   timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0}
@@ -22,16 +22,15 @@ rules:
         backends:
           - {name: a, addr: "10.0.0.1:443"}
 
-  # original:17: differs: clients above this `maxconn` now wait only as long as for a server
-  #   [timing]
   - name: ports
     listen: "0.0.0.0:8000-8001"
     backends:
       - {name: a, addr: "10.0.0.1"}
     backend_connection_limit: 100
-    queue: {max: 65535, timeout_ms: 1h}
+    queue: {max: 65535, timeout_ms: 0}
     client_connection_limit: 1
     max_connections: 200
+    rule_queue: {max: 65535, timeout_ms: 0}
 
   # original:26: differs: `use-server`: while this server is down, its clients get no other one
   #   [other]

@@ -104,7 +104,7 @@ static void affinity_table(const struct lb_array *pools, const struct pool *p)
 	else if (lb_node_get(p->node, "hash_by"))
 		lb_node_word(p->node, "hash_by", "host");
 	if (shared && !same_hosts && !same_names)
-		lb_remark_differs(p->table->from, "the users of this table list different servers, "
+		lb_remark_routing(p->table->from, "the users of this table list different servers, "
 						  "which it now knows by their hosts");
 }
 

@@ -5,8 +5,6 @@
 
 #include "tools/lb-import/output.h"
 
-/* The time after which Linux sends the first keepalive probe by default. */
-#define LB_KERNEL_KEEPALIVE_MS (2 * LB_HOUR)
 /* The service may write here, unlike in the log folder of the original. */
 #define LB_SHARED_LOG_FILE "/var/log/layer4-lb/access.log"
 

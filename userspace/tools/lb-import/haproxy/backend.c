@@ -1,14 +1,15 @@
 /* SPDX-License-Identifier: MIT */
 /* Translates a backend of HAProxy: its servers, and what happens when they fail. */
 #include <string.h>
+#include <sys/param.h>
 
-#include "tools/lb-import/haproxy/haproxy.h"
+#include "tools/lb-import/haproxy/limits.h"
 #include "tools/lb-import/unix_socket.h"
 
-/* Without `timeout connect`, Linux gives a connect up after about this time. */
-#define KERNEL_CONNECT_MS (2 * LB_MINUTE)
-#define QUEUE_MAX         65535
-#define RETRIES_MAX       255
+#define RETRIES_MAX 255
+
+/* In `mode tcp`, HAProxy uses round robin in place of these. */
+#define HASHES_OF_HTTP "uri|url_param|hdr(*"
 
 struct backend {
 	struct lb_node *pool;
@@ -65,13 +66,14 @@ static const char *backend_target(const struct backend *b, struct lb_haproxy_ser
 	if (backend_is_unix_socket(s))
 		return lb_unix_socket_of_haproxy(s, backend_address_word(s));
 	if (!backend_address(s, &a) || (backend_has_offset(&a) && !b->use->port)) {
-		lb_remark_differs(s, "this server is left out: it needs a host and a port");
+		lb_remark_outage(s, "this server is left out: it needs a host and a port");
 		return NULL;
 	}
-	server->by_name = lb_shared_is_name(a.host);
+	/* Brackets enclose an IPv6 address, even if a variable hides it. */
+	server->by_name = lb_shared_is_name(a.host) && backend_address_word(s)[0] != '[';
 	if (backend_lacks_port(&a) && lb_node_get(s->job->rule, "accept_proxy_protocol"))
-		lb_remark_differs(s, "this server now gets only ports on which the rule listens, "
-				     "not any port that a PROXY header names");
+		lb_remark_outage(s, "this server now gets only ports on which the rule listens, "
+				    "not any port that a PROXY header names");
 	if (backend_lacks_port(&a) && !b->use->port) {
 		a.port = "";
 	} else if (backend_lacks_port(&a)) {
@@ -83,7 +85,7 @@ static const char *backend_target(const struct backend *b, struct lb_haproxy_ser
 				     (long long)(a.port[0] == '-' ? port - offset : port + offset));
 	}
 	if (!a.host[0] || !strcmp(a.host, "*") || !strcmp(a.host, "0.0.0.0")) {
-		lb_remark_differs(
+		lb_remark_routing(
 			s,
 			"this server is now 127.0.0.1, not the address that the client has used");
 		a.host = "127.0.0.1";
@@ -166,12 +168,16 @@ static void backend_resolve(struct backend *b)
 	if (templates)
 		lb_node_word(b->pool, "resolve.addresses", "all");
 	if (templates && single)
-		lb_remark_differs(b->s, "beside a `server-template`, each `server` now stands for "
+		lb_remark_routing(b->s, "beside a `server-template`, each `server` now stands for "
 					"all addresses of its name");
-	if (prefer && lb_word_among(prefer->value, "ipv4|ipv6"))
+	/* A name may have only IPv4 addresses. The first of all its addresses is IPv6 anyway. */
+	if (prefer && lb_word_among(prefer->value, templates ? "ipv4|ipv6" : "ipv4"))
 		lb_node_text(b->pool, "resolve.family", prefer->value);
 	if (init && strstr(init->value, "none"))
 		lb_node_word(b->pool, "resolve.required", "false");
+	if (init && strpbrk(init->value, ".:"))
+		lb_remark_outage(init->s, "the address in `init-addr` is left out: a server whose "
+					  "name has no address gets no clients");
 }
 
 static bool backend_has_no_choice(const struct backend *b)
@@ -193,12 +199,13 @@ static void backend_balance(struct backend *b)
 		lb_node_word(b->pool, "balance", "least_connections");
 	else if (!strcmp(method, "first"))
 		lb_node_word(b->pool, "balance", "first");
-	else if (lb_word_among(method, "random|random(*"))
+	else if (lb_word_among(method, "random|random(*") && strcmp(method, "random(1)"))
 		lb_node_word(b->pool, "balance", "random_two");
 	else if (lb_stmt_is(s, "balance source|balance hash src"))
 		lb_shared_source_hash(b->pool, s);
-	else if (!lb_word_among(method, "|roundrobin|static-rr"))
-		lb_remark_differs(s, "`balance %.40s` has no counterpart: servers take turns",
+	else if (!lb_word_among(method, "|roundrobin|static-rr|random(1)") &&
+		 (lb_haproxy_is_http(b->s) || !lb_word_among(method, HASHES_OF_HTTP)))
+		lb_remark_routing(s, "`balance %.40s` has no counterpart: servers take turns",
 				  method);
 }
 
@@ -250,10 +257,13 @@ static void backend_stick_by(struct backend *b, const struct lb_stmt *s,
 	}
 	lb_node_text(sticky, "table", lb_stmt_fixed(table, lb_stmt_word(table->parent, 1)));
 	if (!backend_stores_and_matches(b))
-		lb_remark_differs(
+		lb_remark_routing(
 			s, "this backend now both stores clients in the table and follows it");
 	if (lb_haproxy_value(table, "peers")[0])
-		lb_remark_differs(table, "the table is not shared with peers");
+		lb_remark_routing(table, "the table is not shared with peers");
+	if (lb_stmt_search(table, 1, "nopurge"))
+		lb_remark_routing(table,
+				  "`nopurge` is left out: a full table forgets its oldest client");
 }
 
 static void backend_stick(struct backend *b)
@@ -276,48 +286,9 @@ static void backend_stick(struct backend *b)
 			 !lb_stmt_search(s, 3, "if|unless"))
 			backend_stick_by(b, s, table);
 		else
-			lb_remark_differs(
+			lb_remark_routing(
 				s, "clients can stick only by their address, without a condition");
 	}
-}
-
-/* Traffic in one direction keeps both sides alive, so the shorter timeout decides. */
-static void backend_timeouts(struct backend *b)
-{
-	const struct lb_stmt *front = b->use->frontend, *s, *other;
-	const struct lb_haproxy_option *user = lb_haproxy_common_option(&b->servers, "tcp-ut");
-	uint64_t ms, other_ms;
-
-	s = lb_haproxy_timeout(b->s, "connect", &ms);
-	lb_shared_limit(b->pool, "timeouts.connect_ms", s, s ? ms : KERNEL_CONNECT_MS, LB_HOUR);
-	s = lb_haproxy_timeout(b->s, "tunnel", &ms);
-	if (!s) {
-		s = lb_haproxy_timeout(front, "client", &ms);
-		other = lb_haproxy_timeout(b->s, "server", &other_ms);
-		if (other && (!s || other_ms < ms)) {
-			s = other;
-			ms = other_ms;
-		}
-	}
-	lb_shared_limit(b->pool, "timeouts.idle_ms", s, ms, 365 * LB_DAY);
-	s = lb_haproxy_timeout(front, "client-fin", &other_ms);
-	lb_shared_limit(b->pool, "timeouts.half_closed_ms", s, other_ms, 365 * LB_DAY);
-	s = lb_haproxy_timeout(b->s, "server-fin", &other_ms);
-	if (s && other_ms != ms)
-		lb_remark_differs(s,
-				  "after the client has closed its side, only `idle_ms` applies");
-	if (lb_haproxy_option(front, "tcpka") || lb_haproxy_option(front, "clitcpka") ||
-	    lb_haproxy_option(b->s, "tcpka") || lb_haproxy_option(b->s, "srvtcpka")) {
-		s = lb_stmt_setting(front, "clitcpka-idle")
-			    ?: lb_stmt_setting(b->s, "srvtcpka-idle");
-		ms = s ? lb_haproxy_time(s, lb_stmt_word(s, 1)) : LB_KERNEL_KEEPALIVE_MS;
-		if (s && !strpbrk(lb_stmt_word(s, 1), "smhd"))
-			ms *= LB_SECOND;
-		lb_shared_limit(b->pool, "timeouts.keepalive_ms", s, ms, 9 * LB_HOUR);
-	}
-	if (user)
-		lb_node_time(b->pool, "timeouts.user_timeout_ms",
-			     lb_haproxy_time(user->s, user->value));
 }
 
 /* Whether a server gets the client's port of a range. No retry follows then: config/portless.h. */
@@ -338,6 +309,36 @@ static bool backend_serves_range(const struct backend *b)
 	return false;
 }
 
+/* Whether the servers' shares come from a fixed table, which a slow start does not change. */
+static bool backend_is_static(const struct backend *b)
+{
+	const struct lb_stmt *balance = lb_stmt_setting(b->s, "balance");
+
+	return lb_stmt_is(balance, "balance static-rr") ||
+	       (lb_stmt_is(balance, "balance source|balance hash") &&
+		!lb_stmt_is(lb_stmt_setting(b->s, "hash-type"), "hash-type consistent"));
+}
+
+/*
+ * A sticky or hashed client retries its own server until `option redispatch` lets it go, by default
+ * at its last retry. The hash of a fixed table leads to the same server again.
+ */
+static void backend_own_retries(struct backend *b, const struct lb_stmt *redispatch,
+				uint64_t retries)
+{
+	const struct lb_node *balance = lb_node_get(b->pool, "balance");
+	bool hashes = balance && !strcmp(balance->text, "source_hash");
+	const char *interval = lb_stmt_word(redispatch, 2),
+		   *from_end = lb_word_after(interval, "-");
+	uint64_t n = interval[0] ? lb_stmt_number(redispatch, from_end ?: interval) : 1;
+	uint64_t own = interval[0] && !from_end ? MIN(n - 1, retries) : retries - MIN(n, retries);
+
+	if (hashes && backend_is_static(b))
+		own = retries;
+	if (own && (hashes || lb_node_get(b->pool, "sticky")))
+		lb_node_number(b->pool, "affinity_retries", own)->from = redispatch;
+}
+
 static void backend_retries(struct backend *b)
 {
 	const struct lb_stmt *s = lb_stmt_setting(b->s, "retries");
@@ -349,48 +350,23 @@ static void backend_retries(struct backend *b)
 	if (causes && !lb_stmt_search(causes, 1, "conn-failure|all-retryable-errors"))
 		retries = 0;
 	if (retries > RETRIES_MAX)
-		lb_remark_differs(s, "`retries` can be at most %d", RETRIES_MAX);
-	lb_node_number(b->pool, "retries", retries < RETRIES_MAX ? retries : RETRIES_MAX);
+		lb_remark_outage(s, "`retries` can be at most %d", RETRIES_MAX);
+	retries = MIN(retries, RETRIES_MAX);
+	lb_node_number(b->pool, "retries", retries);
 	if (!redispatch || lb_stmt_is(redispatch, "option redispatch 0")) {
 		lb_node_word(b->pool, "redispatch", "false");
 		return;
 	}
+	backend_own_retries(b, redispatch, retries);
 	if (retries && b->servers.count > 1 && backend_serves_range(b))
-		lb_remark_differs(redispatch,
-				  "at a port of a range, a client gets no other server when one "
-				  "without a port fails; list the ports one by one in `listen` to "
-				  "get that");
+		lb_remark_outage(redispatch,
+				 "at a port of a range, a client gets no other server when one "
+				 "without a port fails; list the ports one by one in `listen` to "
+				 "get that");
 	if (b->regular.count < b->servers.count && !lb_node_get(b->pool, "health_check"))
-		lb_remark_differs(b->s,
+		lb_remark_routing(b->s,
 				  "a backup now gets the clients that the other servers refuse; "
 				  "without checks, HAProxy never uses it");
-}
-
-static void backend_limits(struct backend *b)
-{
-	bool agree = lb_haproxy_servers_agree(&b->servers, "maxconn");
-	const struct lb_stmt *limited = NULL, *s;
-	uint64_t ms;
-
-	for (size_t i = 0; i < b->servers.count; i++) {
-		const struct lb_haproxy_server *server = b->servers.at[i];
-		const struct lb_haproxy_option *o = lb_haproxy_server_option(server, "maxconn");
-		uint64_t limit = o ? lb_stmt_number(o->s, o->value) : 0;
-
-		if (!limit)
-			continue;
-		limited = o->s;
-		lb_node_number(agree ? b->pool : server->node,
-			       agree ? "backend_connection_limit" : "max_connections", limit)
-			->from = o->s;
-	}
-	if (!limited)
-		return;
-	if (b->use->is_repeated)
-		lb_remark_differs(limited, "`maxconn` now holds for each rule and route by itself");
-	s = lb_haproxy_timeout(b->s, "queue", &ms) ?: lb_haproxy_timeout(b->s, "connect", &ms);
-	lb_node_number(b->pool, "queue.max", QUEUE_MAX);
-	lb_shared_limit(b->pool, "queue.timeout_ms", s, s ? ms : LB_HOUR, LB_HOUR);
 }
 
 static void backend_source(struct backend *b)
@@ -440,8 +416,11 @@ static void backend_transport(struct backend *b)
 
 static void backend_failover(struct backend *b)
 {
+	struct lb_node *slow_start = lb_node_get(b->pool, "health_check.slow_start_ms");
 	bool backups = b->regular.count < b->servers.count, down, up;
 
+	if (slow_start && backend_is_static(b))
+		lb_node_move(slow_start, NULL);
 	if (backups && !lb_haproxy_option(b->s, "allbackups"))
 		lb_node_word(b->pool, "backups", "first");
 	if (!lb_node_get(b->pool, "health_check"))
@@ -472,8 +451,8 @@ void lb_haproxy_backend(struct lb_node *pool, const struct lb_haproxy_use *use)
 	backend_balance(&b);
 	backend_stick(&b);
 	backend_transport(&b);
-	backend_limits(&b);
-	backend_timeouts(&b);
+	lb_haproxy_server_limits(pool, use, &b.servers);
+	lb_haproxy_timeouts(pool, use, &b.servers);
 	lb_haproxy_check(pool, use, &b.servers);
 	backend_retries(&b);
 	backend_failover(&b);

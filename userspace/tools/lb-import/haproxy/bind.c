@@ -8,7 +8,7 @@
 
 #define PLAIN_FLAGS "accept-proxy|v4v6|v6only|transparent|tfo|defer-accept|disabled"
 #define FLAGS       PLAIN_FLAGS "|" LB_HAPROXY_TLS_FLAGS
-#define CARRIED     "accept-proxy|v4v6|v6only|" LB_HAPROXY_TLS_OF_BIND
+#define CARRIED     "accept-proxy|v4v6|v6only|maxconn|" LB_HAPROXY_TLS_OF_BIND
 #define HARMLESS    "name|id|guid-prefix|process|thread|shards|nice|backlog|defer-accept"
 
 static size_t bind_first_option(const struct lb_stmt *s)

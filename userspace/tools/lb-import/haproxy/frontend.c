@@ -10,9 +10,8 @@
 #include "tools/lb-import/haproxy/haproxy.h"
 #include "tools/lb-import/sni_routes.h"
 
-#define PORTS_MAX     256  /* rules that a frontend may need for its ports */
-#define BACKLOG_MAX   4096 /* net.core.somaxconn */
-#define SERVER_TARGET ' '  /* separates backend and server in the target of an SNI route */
+#define PORTS_MAX     256 /* rules that a frontend may need for its ports */
+#define SERVER_TARGET ' ' /* separates backend and server in the target of an SNI route */
 
 struct frontend {
 	const struct lb_stmt *s;
@@ -195,41 +194,6 @@ static void frontend_wait_for_hello(struct frontend *f, bool refuses_plain)
 		lb_node_word(f->rule, "without_tls", "forward_silent");
 }
 
-/* Whether the rule's one queue is needed for full servers, which have their own time limit. */
-static bool frontend_servers_fill_first(const struct lb_node *rule, uint64_t limit)
-{
-	const struct lb_node *each = lb_node_get(rule, "backend_connection_limit");
-
-	return lb_node_get(rule, "queue") && (!each || strtoull(each->text, NULL, 10) < limit);
-}
-
-/* Clients above `maxconn` wait in the listener's backlog, for as long as they like. */
-static void frontend_limit(struct frontend *f)
-{
-	const struct lb_stmt *own = lb_stmt_setting(f->s, "maxconn"),
-			     *all = lb_haproxy_global(f->s, "maxconn");
-	const struct lb_stmt *backlog = lb_stmt_setting(f->s, "backlog");
-	uint64_t limit = own ? lb_stmt_number(own, lb_stmt_word(own, 1)) : 0;
-	uint64_t total = all ? lb_stmt_number(all, lb_stmt_word(all, 1)) : 0, waiting;
-
-	if (!limit || (total && total < limit))
-		limit = total;
-	if (!limit)
-		return;
-	lb_node_number(f->rule, "max_connections", limit)->from = own ?: all;
-	if (lb_stmt_use(f->s) && own)
-		lb_remark_differs(own,
-				  "`maxconn` now holds for each rule of this frontend by itself");
-	if (frontend_servers_fill_first(f->rule, limit)) {
-		lb_remark(own ? LB_RANK_TIMING : LB_RANK_NOTE, own ?: all,
-			  "clients above this `maxconn` now wait only as long as for a server");
-		return;
-	}
-	waiting = backlog ? lb_stmt_number(backlog, lb_stmt_word(backlog, 1)) : limit;
-	lb_node_number(f->rule, "queue.max", waiting < BACKLOG_MAX ? waiting : BACKLOG_MAX);
-	lb_node_time(f->rule, "queue.timeout_ms", LB_HOUR);
-}
-
 static void frontend_fill_rule(struct frontend *f, const struct lb_haproxy_bind *bind)
 {
 	lb_haproxy_bind_options(f->rule, bind);
@@ -250,7 +214,6 @@ static void frontend_fill_rule(struct frontend *f, const struct lb_haproxy_bind 
 	frontend_wait_for_hello(f, lb_haproxy_access(f->rule, f->s,
 						     f->has_other_backends ? NULL : f->fallback,
 						     f->port_number));
-	frontend_limit(f);
 }
 
 /* Where the ports of a frontend are cut into rules. */

@@ -8,6 +8,7 @@
 #include <string.h>
 
 #include "tools/lb-import/haproxy/health_port.h"
+#include "tools/lb-import/haproxy/limits.h"
 #include "tools/lb-import/haproxy/tls.h"
 
 #define GLOBAL_CARRIED "maxconn|log|setenv|presetenv|default-path|hard-stop-after|grace"
@@ -34,7 +35,7 @@
 	"use_backend|use-server|acl|balance|retries|redispatch|redisp|maxconn|backlog|source|"   \
 	"stick|stick-table|tcp-check|http-check|log|enabled|disabled|contimeout|clitimeout|"     \
 	"srvtimeout|timeout connect|timeout client|timeout server|timeout tunnel|timeout queue|" \
-	"timeout check|timeout client-*|timeout server-fin|clitcpka-idle|srvtcpka-idle|no|"      \
+	"timeout check|timeout client-*|timeout server-fin|clitcpka-*|srvtcpka-*|no|"            \
 	"option redispatch|option allbackups|option tcpka|option clitcpka|option srvtcpka|"      \
 	"option httpchk|option tcp-check|option mysql-check|option pgsql-check|"                 \
 	"option redis-check|option smtpchk|option ldap-check|option ssl-hello-chk|"              \
@@ -43,7 +44,7 @@
 #define PROXY_HARMLESS                                                                            \
 	"description|id|guid|stats|hash-type|fullconn|bind-process|grace|log-*|error-log-format|" \
 	"unique-id-*|email-alert|load-server-state-from-file|server-state-file-name|"             \
-	"external-check|clitcpka-*|srvtcpka-*|tcp-response inspect-delay|"                        \
+	"external-check|tcp-response inspect-delay|"                                              \
 	"tcp-response content accept|option tcplog|option httplog|option httpslog|"               \
 	"option dontlog*|option log*|option contstats|option socket-stats|option splice-*|"       \
 	"option tcp-smart-*|option abortonclose|option idle-close-on-response|"                   \
@@ -115,13 +116,8 @@ static void haproxy_stop(const struct lb_stmt *global)
 
 static void haproxy_account_for_global(const struct lb_stmt *global)
 {
-	const struct lb_node *rules = lb_node_get(global->job->root, "rules");
-
 	lb_stmt_each (s, global) {
-		if (lb_stmt_is(s, "maxconn") && rules && rules->count > 1)
-			lb_remark_note(s,
-				       "`maxconn` now holds for each rule, not for all together");
-		else if (lb_stmt_is(s, "lua-load*"))
+		if (lb_stmt_is(s, "lua-load*"))
 			haproxy_account_for_script(s);
 		else if (lb_stmt_is(s, LB_HAPROXY_TLS_OF_GLOBAL))
 			continue;
@@ -200,6 +196,7 @@ void lb_haproxy_translate(const struct lb_stmt *root)
 			haproxy_log(s);
 		}
 	}
+	lb_haproxy_rule_limits(root);
 	job->rule = NULL;
 	haproxy_stop(lb_stmt_find(root, "global"));
 	lb_stmt_each (s, root) {

@@ -12,7 +12,8 @@
 	"backup|check|check-ssl|check-send-proxy|check-sni|disabled|enabled|send-proxy|"         \
 	"send-proxy-v2*|addr|port|inter|fastinter|downinter|fall|rise|weight|maxconn|slowstart|" \
 	"on-marked-down|on-marked-up|resolvers|resolve-prefer|init-addr|source|usesrc|tcp-ut|"   \
-	"stick|track|init-state|no-check*|no-backup|no-send-*|" LB_HAPROXY_TLS_OF_SERVER
+	"minconn|maxqueue|stick|track|init-state|no-check*|no-backup|no-send-*"                  \
+	"|" LB_HAPROXY_TLS_OF_SERVER
 #define HARMLESS                                                       \
 	"id|guid|cookie|tfo|no-*|pool-*|max-reuse|resolve-opts|log-*|" \
 	"agent-port|agent-addr|agent-inter|agent-send|error-limit|on-error|hash-key"

@@ -264,9 +264,6 @@ static void nginx_udp(struct lb_node *rule, const struct lb_stmt *server)
 static void nginx_tcp(struct lb_node *rule, const struct lb_stmt *server,
 		      const struct lb_stmt *listen)
 {
-	const char *keepalive = lb_nginx_parameter(listen, "so_keepalive=") ?: "off";
-	const char *idle = lb_job_copy(server->job, keepalive, strcspn(keepalive, ":"));
-
 	if (lb_stmt_search(listen, 2, "ssl"))
 		lb_nginx_tls(rule, server);
 	if (lb_nginx_is_on(server, "proxy_ssl"))
@@ -277,14 +274,7 @@ static void nginx_tcp(struct lb_node *rule, const struct lb_stmt *server,
 		nginx_accept_header(rule, server, listen);
 	if (lb_nginx_is_on(server, "proxy_protocol"))
 		lb_node_word(rule, "proxy_protocol", "v1");
-	lb_nginx_set_time(rule, "timeouts.connect_ms", server, "proxy_connect_timeout", LB_MINUTE);
-	if (lb_nginx_is_on(server, "proxy_half_close"))
-		lb_node_time(rule, "timeouts.half_closed_ms", 0);
-	if (!lb_word_among(idle, "|on|off"))
-		lb_shared_limit(rule, "timeouts.keepalive_ms", listen, lb_nginx_time(listen, idle),
-				9 * LB_HOUR);
-	else if (strcmp(idle, "off") || lb_nginx_is_on(server, "proxy_socket_keepalive"))
-		lb_node_time(rule, "timeouts.keepalive_ms", LB_KERNEL_KEEPALIVE_MS);
+	lb_nginx_tcp_timeouts(rule, server, listen);
 }
 
 static void nginx_log(const struct lb_stmt *server)

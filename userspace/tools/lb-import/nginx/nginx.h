@@ -34,6 +34,9 @@ void lb_nginx_upstream(struct lb_node *pool, const struct lb_stmt *server, const
 		       const char *target);
 /* Writes the backends or SNI routes of <s>, a `proxy_pass` with a variable. */
 void lb_nginx_map(struct lb_node *rule, const struct lb_stmt *server, const struct lb_stmt *s);
+/* nginx/timeouts.c: the limits for connects and half-closed connections, and keepalive. */
+void lb_nginx_tcp_timeouts(struct lb_node *rule, const struct lb_stmt *server,
+			   const struct lb_stmt *listen);
 void lb_nginx_tls(struct lb_node *rule, const struct lb_stmt *server);
 void lb_nginx_backend_tls(struct lb_node *rule, const struct lb_stmt *server);
 

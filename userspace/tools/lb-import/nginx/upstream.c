@@ -15,7 +15,7 @@ struct upstream {
 	const struct lb_stmt *server; /* the block that passes clients here */
 	const struct lb_stmt *first;  /* the first of its servers */
 	size_t count;
-	bool has_names, resolves;
+	bool has_names, resolves, has_backups;
 	uint64_t max_fails, fail_timeout_ms;
 };
 
@@ -59,11 +59,21 @@ static void upstream_read_failures(struct upstream *u, const struct lb_stmt *s)
 		u->fail_timeout_ms = ms;
 	} else if ((max_fails != u->max_fails || (max_fails && ms != u->fail_timeout_ms)) &&
 		   !lb_stmt_search(s, 2, "down") && !upstream_is_only_backup(s)) {
-		lb_remark_differs(s,
+		lb_remark_routing(s,
 				  "`max_fails` and `fail_timeout` hold for all servers together, "
 				  "so they are those of %s",
 				  lb_stmt_word(u->first, 1));
 	}
+}
+
+/* Whether nginx is known to have one worker process. A file for `include` does not tell. */
+static bool upstream_has_one_worker(const struct lb_stmt *s)
+{
+	while (s->parent)
+		s = s->parent;
+	if (lb_stmt_find(s, "worker_processes"))
+		return lb_stmt_find(s, "worker_processes 1");
+	return lb_stmt_find(s, "events");
 }
 
 static void upstream_add_server(struct upstream *u, const struct lb_stmt *s)
@@ -82,12 +92,15 @@ static void upstream_add_server(struct upstream *u, const struct lb_stmt *s)
 	lb_node_number(backend, "weight", weight ? lb_stmt_number(s, weight) ?: 1 : 1);
 	if (limit && lb_stmt_number(s, limit)) {
 		lb_node_number(backend, "max_connections", lb_stmt_number(s, limit));
-		if (!lb_stmt_find(s->parent, "zone"))
-			lb_remark_note(s, "`max_conns` now holds for all workers together");
+		if (!lb_stmt_find(s->parent, "zone") && !upstream_has_one_worker(s))
+			lb_remark_outage(s,
+					 "`max_conns` now holds for all workers together; without "
+					 "`zone`, each worker of nginx has this limit");
 		if (lb_stmt_use(s))
 			lb_remark_differs(
 				s, "`max_conns` now holds for each rule and route by itself");
 	}
+	u->has_backups |= lb_stmt_search(s, 2, "backup") != 0;
 	if (lb_stmt_search(s, 2, "backup"))
 		lb_node_word(backend, "backup", "true");
 	if (lb_stmt_search(s, 2, "down"))
@@ -114,7 +127,7 @@ static void upstream_balance(struct upstream *u, const struct lb_stmt *s)
 	} else if (lb_stmt_is(s, "random") && s->words.count == 1) {
 		lb_remark_note(s, "servers take turns instead, with the same shares");
 	} else {
-		lb_remark_differs(s, "this method has no counterpart: servers take turns");
+		lb_remark_routing(s, "this method has no counterpart: servers take turns");
 	}
 }
 
@@ -134,6 +147,22 @@ static void upstream_resolver(struct upstream *u, const struct lb_stmt *s)
 	lb_node_word(u->pool, "resolve.required", "false");
 }
 
+/*
+ * Whether `proxy_next_upstream_timeout` can keep a client from one of its <tries>; 0: it has one
+ * for each server. The last try begins when all others have timed out, at the latest.
+ */
+static bool upstream_runs_out_of_time(const struct upstream *u, const struct lb_stmt *s,
+				      uint64_t tries)
+{
+	const struct lb_stmt *connect = lb_stmt_setting(u->server, "proxy_connect_timeout");
+	uint64_t each_ms = connect ? lb_nginx_time(connect, lb_stmt_word(connect, 1)) : LB_MINUTE;
+	uint64_t ms = s ? lb_nginx_time(s, lb_stmt_word(s, 1)) : 0;
+
+	if (!u->has_names && (!tries || tries > u->count))
+		tries = u->count;
+	return ms && (!tries || (tries > 1 && each_ms >= ms / (tries - 1)));
+}
+
 static void upstream_retries(struct upstream *u)
 {
 	const struct lb_stmt *s = lb_stmt_setting(u->server, "proxy_next_upstream_tries");
@@ -148,9 +177,11 @@ static void upstream_retries(struct upstream *u)
 		lb_node_number(u->pool, "retries", tries - 1);
 	else
 		lb_node_word(u->pool, "retries", "each");
-	if (time && lb_nginx_time(time, lb_stmt_word(time, 1)) && tries != 1 &&
-	    (u->count > 1 || u->has_names))
-		lb_remark_differs(time, "the attempts of a client have no time limit together");
+	/* A client with one try gets a backup only while the other servers are ejected. */
+	if (tries == 1 && u->has_backups)
+		lb_node_word(u->pool, "redispatch", "false");
+	if (upstream_runs_out_of_time(u, time, tries))
+		lb_remark_timing(time, "the attempts of a client have no time limit together");
 }
 
 /* nginx never takes the only server of an upstream out of service. */
