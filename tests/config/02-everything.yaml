@@ -90,7 +90,7 @@ rules:
     backend_tls: {enabled: true, ignore_verify: true, ca: ca.pem, name: backend.example.org,
                   client_cert: me.pem, client_key: me.key, crl: gone.pem, ktls: off, verify_name: false,
                   send_name: client, verify_depth: 1, min_version: 1.0, max_version: 1.2, ciphers: HIGH,
-                  groups: P-256, alpn: none}
+                  groups: P-256, alpn: none, resume: false}
     rate_limit: {enabled: true, connections_per_second: 1000, burst: 2000, ipv6_prefix: 56, cluster: true,
                  refuse: drop}
     bandwidth_limit:

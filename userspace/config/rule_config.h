@@ -217,6 +217,7 @@ struct lb_backend_tls_config {
 	char **alpn; /* none: the protocol of the client, unless <no_alpn> */
 	size_t alpn_count;
 	bool no_alpn;
+	bool resume;
 	enum lb_ktls_use ktls;
 	/* Digest of the files above, set by <extra_check> of lb_config_load(). */
 	uint8_t files[LB_FILES_DIGEST_BYTES];

@@ -180,7 +180,8 @@ int lb_backend_tls_new(struct lb_backend_tls **ret, const struct lb_backend_tls_
 	SSL_CTX_set_app_data(tls->ctx, tls);
 	SSL_CTX_set_session_cache_mode(tls->ctx,
 				       SSL_SESS_CACHE_CLIENT | SSL_SESS_CACHE_NO_INTERNAL);
-	SSL_CTX_sess_set_new_cb(tls->ctx, backend_tls_keep_session);
+	if (config->resume)
+		SSL_CTX_sess_set_new_cb(tls->ctx, backend_tls_keep_session);
 	err = lb_tls_policy_for_backends(tls->ctx, &config->policy, problem);
 	if (!err)
 		err = backend_tls_set_alpn(tls, config);

@@ -28,7 +28,7 @@ static int contexts_build(struct lb_backend_tls **ret, const struct lb_backend_t
 			  struct lb_tls_problem *problem)
 {
 	static const struct lb_backend_tls_config any = {
-		.policy = {LB_TLS_VERSION_1_2, LB_TLS_VERSION_1_3}};
+		.policy = {LB_TLS_VERSION_1_2, LB_TLS_VERSION_1_3}, .resume = true};
 
 	if (!settings->enabled)
 		return lb_backend_tls_new(ret, &any, false, problem);

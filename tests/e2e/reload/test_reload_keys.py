@@ -241,7 +241,7 @@ class Values:
         self.values[f"{place}.tls_name"] = OTHER
         for name in ("enabled", "ignore_verify", "ca", "crl", "name", "client_cert", "client_key",
                      "ktls", "verify_name", "send_name", "verify_depth", "min_version",
-                     "max_version", "ciphers", "groups", "alpn"):
+                     "max_version", "ciphers", "groups", "alpn", "resume"):
             own, model = f"{place}.tls_settings", f"backend_tls.{name}"
             if model in self.values:
                 self.values[f"{own}.{name}"] = self.values[model]

@@ -56,3 +56,4 @@ rules:
       min_version: 1.0
       ciphers: DEFAULT
       alpn: none
+      resume: false

@@ -51,4 +51,4 @@ rules:
     timeouts: {handshake_ms: 20s}
     backends:
       - {name: a, addr: "broker.example:8883", tls_name: mqtt.example}
-    backend_tls: {send_name: none, alpn: none}
+    backend_tls: {send_name: none, alpn: none, resume: false}

@@ -49,6 +49,8 @@ static const struct lb_schema_key backend_tls_keys[] = {
 	 .help = "Application protocols to offer (ALPN), or `none`. By default a backend is "
 		 "offered "
 		 "the protocol that was agreed with the client."},
+	{"resume", BOOL(lb_backend_tls_config, resume), .def = "true", RARE,
+	 .help = "Resume TLS sessions. Turn it off for backends that fail when they are asked to."},
 	{"ktls", WORD(lb_backend_tls_config, ktls, ktls_words), .def = "auto",
 	 .help = "Let the kernel encrypt outgoing data (kTLS) where it can. `off` encrypts "
 		 "everything in the daemon."},

@@ -449,7 +449,7 @@ def tls_backends(s):
 
 BACKEND_POLICY = {"verify_name": True, "send_name": "own", "verify_depth": 1, "min_version": "1.2",
                   "max_version": "1.2", "ciphers": "ECDHE+AES128+AESGCM", "groups": "P-256",
-                  "alpn": ["h2"]}
+                  "alpn": ["h2"], "resume": False}
 PAIR = {"cert": "@cert", "key": "@key", "ocsp": "@ocsp"}
 
 

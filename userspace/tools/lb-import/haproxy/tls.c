@@ -321,7 +321,7 @@ static void server_write(struct lb_node *tls, const struct lb_haproxy_server *se
 		lb_node_word(tls, "alpn", "none");
 	if (tls_says(&options, "ssl-reuse|no-ssl-reuse", "no-ssl-reuse") ||
 	    tls_says(&options, "tls-tickets|no-tls-tickets", "no-tls-tickets"))
-		lb_remark_differs(server->s, "sessions with the server are now resumed");
+		lb_node_word(tls, "resume", "false");
 	if (!tls->count)
 		lb_node_word(tls, "enabled", "true");
 	tls_account(&options, SERVER_CARRIED);

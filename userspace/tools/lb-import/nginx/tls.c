@@ -265,5 +265,5 @@ void lb_nginx_backend_tls(struct lb_node *rule, const struct lb_stmt *server)
 	if (lb_stmt_setting(server, "ssl_alpn"))
 		lb_node_word(tls, "alpn", "none");
 	if (nginx_tls_says(server, "proxy_ssl_session_reuse", "off"))
-		lb_remark_differs(server, "sessions with the server are now resumed");
+		lb_node_word(tls, "resume", "false");
 }
