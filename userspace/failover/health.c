@@ -98,9 +98,12 @@ static int health_name_subject(const struct watched *w, uint64_t *ret)
  */
 static uint64_t health_fresh_ms(const struct watched *w, bool up)
 {
-	const struct lb_health_check_config *check = &w->rule->config->health_check;
+	const struct lb_rule_config *rule = w->rule->config;
+	const struct lb_health_check_config check =
+		lb_config_check_of(rule, lb_config_find_own_check(rule, w->backend->config->addr));
 
-	return 2 * lb_health_next_ms(&(struct lb_health){.up = up}, check) + check->timeout_ms;
+	return 2 * lb_health_next_ms(&(struct lb_health){.up = up}, &check) +
+	       check.connect_timeout_ms + check.timeout_ms;
 }
 
 static void health_end_sharing(struct watched *w)
