@@ -349,8 +349,10 @@ enum lb_routing lb_router_find(const struct lb_router *router, const struct lb_g
 		*ret = &router->own;
 		return LB_ROUTING_NEEDS_TLS;
 	}
-	if (s.found && router->config->sni[s.found - router->routes].refuse)
+	if (s.found && router->config->sni[s.found - router->routes].refuse) {
+		*ret = s.found;
 		return LB_ROUTING_REFUSED;
+	}
 	if (holds == NO && router->config->backends_count)
 		s.found = &router->own;
 	if (!s.found || (g->decrypted && !router_shares_tls(router, s.found)))

@@ -66,8 +66,8 @@ void lb_router_free(struct lb_router **router);
 const struct lb_rule_config *lb_router_config(const struct lb_router *router);
 
 /*
- * Selects the route for a client. With LB_ROUTING_FOUND, *ret is that route, and with
- * LB_ROUTING_NEEDS_TLS it is the rule itself. For `sni`, <g> must have a ClientHello.
+ * Selects the route for a client. With LB_ROUTING_FOUND or LB_ROUTING_REFUSED, *ret is that route.
+ * With LB_ROUTING_NEEDS_TLS it is the rule itself. For `sni`, <g> must have a ClientHello.
  */
 enum lb_routing lb_router_find(const struct lb_router *router, const struct lb_greeting *g,
 			       const struct lb_route_choice **ret);

@@ -390,6 +390,7 @@ static void difference_walk_sni_route(struct walk *w, const struct lb_rule_confi
 			w, lb_schema_find(&lb_schema_route, conditions->block->keys[i].name), path,
 			was, is);
 	difference_walk_key(w, conditions, path, was, is);
+	difference_walk_key(w, lb_schema_find(&lb_schema_route, "refuse"), path, was, is);
 	w->by_order = difference_is_by_order(&after);
 	difference_walk_backends(w, backends, (struct list){was->backends, was->backends_count},
 				 (struct list){is->backends, is->backends_count});

@@ -129,7 +129,7 @@ def test_first_bytes_select_the_route_however_they_arrive(net, daemon, backends)
         assert [where(net, data, closes=True) for data in (b"", b"SS", HELLO[:50])] == list("ACC")
         flows = d.wait_flows(18)
         assert [f["reason"] for f in flows if f["reason"] != "done"] == ["acl_denied"] * 2
-        assert {f["rule"] for f in flows} == {"r", "r/A", "r/B", "r/C"}
+        assert {f["rule"] for f in flows} == {"r", "r/A", "r/B", "r/C", "r/no"}
 
 
 def test_a_silent_client_is_routed_after_inspect_ms(net, daemon, backends):

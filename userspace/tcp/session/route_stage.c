@@ -49,11 +49,6 @@ static enum lb_step route_end(struct lb_session *s, enum lb_reason reason, const
 	return LB_STEP_CLOSE;
 }
 
-static enum lb_reason route_why_none(enum lb_routing routing)
-{
-	return routing == LB_ROUTING_REFUSED ? LB_REASON_ACL_DENIED : LB_REASON_UNKNOWN_NAME;
-}
-
 static enum lb_step route_refuse(struct lb_session *s, int err)
 {
 	const char *detail = "malformed ClientHello";
@@ -120,11 +115,16 @@ static const struct lb_router *route_router_of(const struct lb_session *s)
 	return __atomic_load_n(&s->rule->router, __ATOMIC_ACQUIRE);
 }
 
-/* Continues on <route>. One that a reload removes stays until it counts no flow any more. */
-static enum lb_step route_take(struct lb_session *s, const struct lb_route_choice *route)
+/* Acts on the last answer of the router. A removed route stays until it counts no flow any more. */
+static enum lb_step route_take(struct lb_session *s, enum lb_routing routing,
+			       const struct lb_route_choice *route)
 {
+	if (routing == LB_ROUTING_NONE)
+		return route_end(s, LB_REASON_UNKNOWN_NAME, NULL);
 	s->served_by = route->rule;
 	lb_account_sni_route(&s->env->account, s->served_by, 1);
+	if (routing == LB_ROUTING_REFUSED)
+		return route_end(s, LB_REASON_ACL_DENIED, NULL);
 	route_set_keepalive(s);
 	lb_terms_take(s, route->tls, route->backend_tls);
 	return LB_STEP_NEXT;
@@ -198,11 +198,9 @@ static enum lb_step route_decide(struct lb_session *s, const struct lb_greeting 
 {
 	if (!route_note_name(s, g, route && route->tls))
 		return route_end(s, LB_REASON_FULL, NULL);
-	if (!route)
-		return route_end(s, route_why_none(routing), NULL);
 	route_stop_waiting(s);
-	if (routing == LB_ROUTING_FOUND)
-		return route_take(s, route);
+	if (routing != LB_ROUTING_NEEDS_TLS)
+		return route_take(s, routing, route);
 	s->routes_decrypted = true;
 	lb_terms_take(s, route->tls, NULL);
 	return LB_STEP_NEXT;
@@ -276,12 +274,12 @@ static enum lb_step route_by_order(struct lb_session *s, const struct lb_router 
 
 	if (routing == LB_ROUTING_NEEDS_HELLO || routing == LB_ROUTING_NEEDS_BYTES)
 		return route_wait(s, l, routing);
-	if (late && l->err == -EAGAIN && (routing == LB_ROUTING_NONE || (route && route->tls)))
+	if (late && l->err == -EAGAIN && routing != LB_ROUTING_REFUSED && (!route || route->tls))
 		return route_waits_on(s, router, route)
 			       ? LB_STEP_WAIT
 			       : route_end(s, LB_REASON_HANDSHAKE_TIMEOUT, NULL);
 	if (!route && !l->g.len && l->g.ended)
-		return lb_session_client_left(s, route_why_none(routing));
+		return lb_session_client_left(s, LB_REASON_UNKNOWN_NAME);
 	return route_decide(s, &l->g, routing, route);
 }
 
@@ -365,12 +363,10 @@ static enum lb_step route_look_decrypted(struct lb_session *s, bool late)
 		return route_take_rule(s);
 	route_recall_hello(s, &hello, alpn);
 	routing = lb_router_find(router, &g, &route);
-	if (routing == LB_ROUTING_NONE || routing == LB_ROUTING_REFUSED)
-		return route_end(s, route_why_none(routing), NULL);
-	if (routing != LB_ROUTING_FOUND)
+	if (routing == LB_ROUTING_NEEDS_BYTES || routing == LB_ROUTING_NEEDS_HELLO)
 		return LB_STEP_WAIT;
 	route_stop_waiting(s);
-	return route_take(s, route);
+	return route_take(s, routing, route);
 }
 
 enum lb_step lb_route_decrypted_enter(struct lb_session *s)
