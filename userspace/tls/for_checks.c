@@ -8,6 +8,12 @@
 #include "base/cleanup.h"
 #include "config/probe.h"
 
+/*
+ * A context that loads the system's authorities takes tens of milliseconds to make, and a thousand
+ * routes may inherit the same settings. So a new set looks at all others first.
+ */
+static struct lb_list all_sets = {&all_sets, &all_sets};
+
 static bool contexts_is_same(const struct lb_backend_tls_config *a,
 			     const struct lb_backend_tls_config *b)
 {
@@ -20,6 +26,18 @@ struct lb_backend_tls *lb_check_contexts_find(const struct lb_check_contexts *se
 	for (size_t i = 0; set && i < set->count; i++)
 		if (contexts_is_same(set->all[i].settings, settings))
 			return set->all[i].tls;
+	return NULL;
+}
+
+static struct lb_backend_tls *contexts_find_anywhere(const struct lb_backend_tls_config *settings)
+{
+	lb_list_for_each (node, &all_sets) {
+		struct lb_backend_tls *found = lb_check_contexts_find(
+			lb_container_of(node, struct lb_check_contexts, node), settings);
+
+		if (found)
+			return found;
+	}
 	return NULL;
 }
 
@@ -56,6 +74,8 @@ static int contexts_add(struct lb_check_contexts *set, const struct lb_backend_t
 	int err;
 
 	c->settings = settings;
+	if (!before)
+		before = contexts_find_anywhere(settings);
 	if (before) {
 		c->tls = lb_backend_tls_hold(before);
 		return 0;
@@ -86,9 +106,12 @@ int lb_check_contexts_new(struct lb_check_contexts **ret, const struct lb_rule_c
 		if (!err)
 			err = contexts_name(&set->all[set->count - 1], rule, b);
 	}
-	if (!err)
-		*ret = LB_TAKE_PTR(set);
-	return err;
+	if (err)
+		return err;
+	if (set)
+		lb_list_append(&all_sets, &set->node);
+	*ret = LB_TAKE_PTR(set);
+	return 0;
 }
 
 void lb_check_contexts_free(struct lb_check_contexts **pset)
@@ -98,6 +121,8 @@ void lb_check_contexts_free(struct lb_check_contexts **pset)
 	if (!set)
 		return;
 	*pset = NULL;
+	if (set->node.next) /* else it was not completed */
+		lb_list_remove(&set->node);
 	for (size_t i = 0; i < set->count; i++) {
 		lb_backend_tls_free(&set->all[i].tls);
 		free(set->all[i].key);
