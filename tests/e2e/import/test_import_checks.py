@@ -67,7 +67,7 @@ def compare(spawn, daemon, folder):
         ours = daemon({**config, "acceleration": "relay"}).start().process
         theirs = spawn("haproxy", "haproxy", "-db", "-f", file, where=LB)
         for process, pattern in (theirs, r"server c(\d+)/s (succeeded|failed)"), \
-                                (ours, r"rule c(\d+): backend .* is (up|down)"):
+                                (ours, r"rule c(\d+)\S*: backend .* is (up|down)"):
             got = results(process, pattern, len(cases))
             assert not [case for case, passes in zip(cases, got) if passes != case[0]], \
                 process.stderr
@@ -217,5 +217,5 @@ def test_keepaliveds_dns_check_asks_over_udp_in_a_service_for_tcp(net, daemon, f
         wait_until(lambda: " 1 names" in server.log.read_text(), WAIT, "dnsmasq has the name")
         with net.nft(LB, "chain c { type filter hook output priority 0; tcp dport 53 drop; }"), \
                 daemon({**config, "acceleration": "relay"}) as d:
-            wait_until(lambda: d.count_log("port-7001: .* is up") and
-                       d.count_log("port-7002: .* is down: `expect_pattern`"), WAIT, "both results")
+            wait_until(lambda: d.count_log(r"7001\S*: backend .* is up") and
+                       d.count_log(r"7002\S*: .* down: `expect_pattern`"), WAIT, "both results")
