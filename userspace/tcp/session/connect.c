@@ -327,12 +327,15 @@ static enum lb_step connect_try_next(struct lb_session *s)
 
 /*
  * Whether an earlier backend has returned since the session was granted <b>. The reset of the
- * backup's connections has then missed this one.
+ * backup's connections has then missed this one. A client that keeps its backup would only ask for
+ * it again, and pass its slot from one waiting client to the next for ever.
  */
 static bool connect_is_relieved(const struct lb_session *s, const struct lb_backend *b)
 {
 	const struct lb_rule_config *config = s->served_by->config;
 
+	if (config->on_up == LB_ON_UP_KEEP && (s->sticky || s->waiter.ask.only.id))
+		return false;
 	return config->backups == LB_BACKUPS_FIRST && config->health_check.enabled && b->backup &&
 	       lb_backend_is_eligible(b) && !lb_select_is_serving(s->served_by->select, b);
 }
