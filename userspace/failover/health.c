@@ -17,6 +17,7 @@
 #include "base/log.h"
 #include "base/plural.h"
 #include "base/server_addr.h"
+#include "base/unix_addr.h"
 #include "config/probe.h"
 #include "failover/rebalance.h"
 #include "failover/standby.h"
@@ -122,8 +123,9 @@ static void health_renew_sharing(struct watched *w)
 	const struct lb_health_check_config *check = &w->rule->config->health_check;
 
 	health_end_sharing(w);
+	/* On each node, a unix socket is another server. */
 	if (!w->check || !check->share || !w->health->opts.opinions ||
-	    health_name_subject(w, &w->subject))
+	    lb_addr_is_unix(&w->backend->addr) || health_name_subject(w, &w->subject))
 		return;
 	w->shared =
 		!lb_opinions_watch(w->health->opts.opinions, w->subject, health_fresh_ms(w, true));

@@ -57,7 +57,7 @@ void lb_config_check_unix(const struct lb_config *config, const struct lb_rule_c
 			  size_t index, const struct lb_yaml_node *node,
 			  struct lb_config_notices *notices)
 {
-	const char *routes = lb_yaml_get(node, "routes") ? "routes" : "sni";
+	const char *routes = lb_config_routes_key(rule);
 	const struct check c = {config, rule, notices};
 	char path[KEY_BYTES];
 
