@@ -52,6 +52,29 @@ void lb_health_port_replace_page(const struct lb_stmt *s)
 			  "127.0.0.1:9091");
 }
 
+static void health_port_rename(struct lb_node *node, const char *from, const char *to)
+{
+	bool is_of_need = node->key && !strcmp(node->key, "rules");
+
+	lb_node_each (child, node) {
+		lb_job_spend(node->from->job, 1);
+		if (is_of_need && !strcmp(child->text, from))
+			child->text = to;
+		health_port_rename(child, from, to);
+	}
+}
+
+void lb_health_port_forget_route(const struct lb_node *rule, const struct lb_node *route)
+{
+	struct lb_job *job = rule->from->job;
+	struct lb_node *ports = lb_node_get(job->root, "health_ports");
+	const struct lb_node *name = lb_node_get(route, "name");
+	const char *own = lb_node_get(rule, "name")->text;
+
+	if (ports && name)
+		health_port_rename(ports, lb_job_print(job, "%s/%s", own, name->text), own);
+}
+
 static bool health_port_is_prefix(const char *pattern)
 {
 	return pattern[0] && pattern[strlen(pattern) - 1] == '*';

@@ -22,6 +22,8 @@ struct lb_node *lb_health_port_path(struct lb_node *port, const struct lb_stmt *
 void lb_health_port_add(struct lb_node *port);
 /* Turns on the dashboard, which replaces the page for operators in <s>. */
 void lb_health_port_replace_page(const struct lb_stmt *s);
+/* The backends of <route> become those of its <rule>, which `needs` must then name instead. */
+void lb_health_port_forget_route(const struct lb_node *rule, const struct lb_node *route);
 /* Sorts patterns of `path` so that the most specific one matches first, and removes repetitions. */
 void lb_health_port_sort(struct lb_job *job, struct lb_array *patterns);
 
