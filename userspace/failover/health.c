@@ -39,7 +39,24 @@ static struct lb_check_target health_target_of(const struct watched *w)
 				      lb_config_find_own_check(rule, w->backend->config->addr));
 }
 
-/* Writes nothing unless `address`, `tls_name` or `tls_settings` are set for the check. */
+/* Writes nothing for the defaults, so that the hash stays that of releases without these keys. */
+static void health_write_handshake(const struct lb_backend_tls_config *tls, FILE *out)
+{
+	const struct lb_tls_policy_config *p = &tls->policy;
+
+	if (!tls->verify_name || tls->send_name != LB_SEND_NAME_OWN)
+		fprintf(out, "names %d %d\n", tls->verify_name, tls->send_name);
+	if (p->min_version != LB_TLS_VERSION_1_2 || p->max_version != LB_TLS_VERSION_1_3)
+		fprintf(out, "versions %d %d\n", p->min_version, p->max_version);
+	if (p->verify_depth != 100)
+		fprintf(out, "depth %u\n", p->verify_depth);
+	if (p->ciphers || p->groups)
+		fprintf(out, "ciphers %s\ngroups %s\n", p->ciphers ?: "", p->groups ?: "");
+	for (size_t i = 0; i < tls->alpn_count; i++)
+		fprintf(out, "alpn %s\n", tls->alpn[i]);
+}
+
+/* Writes nothing unless the check has an address, or settings of TLS. */
 static void health_write_target(const struct lb_rule_config *rule, const struct lb_check_target *to,
 				FILE *out)
 {
@@ -53,6 +70,8 @@ static void health_write_target(const struct lb_rule_config *rule, const struct 
 		fprintf(out, "tls %d\n%s\n%s\n%s\n", to->tls->ignore_verify,
 			to->tls->ca ? to->tls->ca : "", to->tls->crl ? to->tls->crl : "",
 			to->tls->client_cert ? to->tls->client_cert : "");
+	if (to->tls && to->tls->enabled)
+		health_write_handshake(to->tls, out);
 }
 
 /*
