@@ -100,6 +100,8 @@ class Story:
         self._begin(name, "return", Server.recover)
         await self._stream_until_noticed(True, plan.recover, plan.down_interval + plan.interval)
         await self._stream(plan.ramp)
+        # After a return, HAProxy's round robin gives one server a dozen clients in a row.
+        await self._wave()
         await self._census()
         await self._wait_until_up()
 
