@@ -146,6 +146,8 @@ rules:
     allow_list_file: tests/config/lists/friends.txt
     deny_list_file: tests/config/lists/foes.txt
     acl_cut_existing: true
+    acl_reset: true
+    nonlocal_bind: true
     deny_list: [10.5.5.5/32]
   - name: passes TLS through
     listen: "0.0.0.0:8443"

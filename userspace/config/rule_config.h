@@ -563,6 +563,7 @@ struct lb_rule_config {
 	char *name;
 	struct lb_listen_config *listen_on; /* as written */
 	size_t listen_on_count;
+	bool nonlocal_bind;
 	struct lb_addr *addresses; /* where it has sockets: see config/listen.h */
 	size_t addresses_count;
 	struct lb_addr listen; /* the first of <addresses> */
@@ -624,6 +625,7 @@ struct lb_rule_config {
 	struct lb_prefixes allow_file;
 	struct lb_prefixes deny_file;
 	bool acl_cut_existing; /* a reload resets flows of clients that it denies */
+	bool acl_reset; /* the daemon refuses the clients that the lists deny, not the kernel */
 	/* What the schema says of the keys above, by forwarding path. rule/paths.h reads it. */
 	enum lb_why obstacle[LB_CARRIER_MAX_];
 	/* The rule whose SNI route this is; NULL: this is a rule itself. */

@@ -24,6 +24,7 @@
 /* Keys of a rule that may change while it serves. */
 static const char *const live[] = {
 	"listen",
+	"nonlocal_bind",
 	"protocol",
 	"udp",
 	"backends",
@@ -59,6 +60,7 @@ static const char *const live[] = {
 	"deny_list",
 	"allow_list_file",
 	"deny_list_file",
+	"acl_reset",
 	"acl_cut_existing",
 	"rate_limit",
 	"tls",

@@ -33,7 +33,7 @@ static int health_ports_bind(const struct lb_service *s, const struct lb_addr *a
 	for (size_t i = 0; i < s->health_ports.count; i++)
 		lb_bound_add(&ours, &s->health_ports.all[i].addr, s->health_ports.all[i].fd);
 	beside = lb_bound_make_room(&ours, addr, !s->shares);
-	return beside < 0 ? beside : lb_accept_open(addr, !beside);
+	return beside < 0 ? beside : lb_accept_open(addr, !beside, false);
 }
 
 static int health_ports_add(struct lb_service *s, const struct lb_addr *addr,

@@ -106,7 +106,7 @@ int lb_rule_segment(const struct lb_service *s, const struct lb_rule *rule)
 int lb_rule_open_listener(const struct lb_rule_config *config, const struct lb_addr *addr,
 			  bool exclusive)
 {
-	int fd = lb_accept_open(addr, exclusive);
+	int fd = lb_accept_open(addr, exclusive, config->nonlocal_bind);
 
 	if (fd >= 0)
 		lb_keepalive_set(fd, &config->timeouts);

@@ -192,7 +192,13 @@ void lb_admission_change_fini(struct lb_admission_change *c)
 static bool admission_may_use_kernel(const struct lb_rule_config *c)
 {
 	return !c->accept_proxy_protocol_count && !lb_config_is_udp(c) &&
-	       (c->rate_limit.enabled || admission_has_lists(c));
+	       (c->rate_limit.enabled || (admission_has_lists(c) && !c->acl_reset));
+}
+
+/* Whether the kernel gets the access lists. It can only drop the clients that they deny. */
+static bool admission_gives_lists(const struct lb_rule_config *c)
+{
+	return admission_may_use_kernel(c) && !c->acl_reset;
 }
 
 /*
@@ -207,7 +213,7 @@ static void admission_bring_in_acl(struct lb_admission_service *a, const struct 
 	uint32_t v4_count = 0, v6_count = 0;
 	int err;
 
-	if (rule->acl && admission_may_use_kernel(config)) {
+	if (rule->acl && admission_gives_lists(config)) {
 		v4 = lb_acl_v4_nodes(rule->acl, &v4_count);
 		v6 = lb_acl_v6_nodes(rule->acl, &v6_count);
 	}
@@ -271,7 +277,8 @@ void lb_admission_commit(struct lb_admission_service *a, struct lb_rule *rule,
 	}
 	if (!a)
 		return;
-	if (c->acl_changed || was_in_kernel != admission_may_use_kernel(config))
+	if (c->acl_changed || was_in_kernel != admission_may_use_kernel(config) ||
+	    rule->config->acl_reset != config->acl_reset)
 		admission_bring_in_acl(a, rule, config);
 	admission_bring_in(a, rule, config);
 }

@@ -43,7 +43,7 @@ static int accept_set_options(int fd)
 	return 0;
 }
 
-static int accept_bind_and_listen(int fd, const struct lb_addr *addr, bool reuseport)
+static int accept_bind_and_listen(int fd, const struct lb_addr *addr, bool reuseport, bool nonlocal)
 {
 	const int one = 1;
 	int err = accept_set_options(fd);
@@ -54,6 +54,9 @@ static int accept_bind_and_listen(int fd, const struct lb_addr *addr, bool reuse
 		return -errno;
 	if (addr->sa.sa_family == AF_INET6 &&
 	    setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &one, sizeof(one)))
+		return -errno;
+	/* This option holds for IPv6 sockets too. */
+	if (nonlocal && setsockopt(fd, IPPROTO_IP, IP_FREEBIND, &one, sizeof(one)))
 		return -errno;
 	if (bind(fd, &addr->sa, lb_addr_len(addr)))
 		return -errno;
@@ -70,7 +73,7 @@ static int accept_bind_and_listen(int fd, const struct lb_addr *addr, bool reuse
  * a connection that lost its SO_REUSEADDR when a daemon was killed (tcp/table/repair.c: leaving
  * repair mode clears the option). Such a connection does no harm, so only a listener counts.
  */
-static int accept_look_for_others(const struct lb_addr *addr)
+static int accept_look_for_others(const struct lb_addr *addr, bool nonlocal)
 {
 	LB_AUTO_CLOSE int probe = socket(addr->sa.sa_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
 	bool listens = true;
@@ -78,13 +81,13 @@ static int accept_look_for_others(const struct lb_addr *addr)
 
 	if (probe < 0)
 		return -errno;
-	err = accept_bind_and_listen(probe, addr, false);
+	err = accept_bind_and_listen(probe, addr, false, nonlocal);
 	if (err == -EADDRINUSE && !lb_listening_find(addr, &listens) && !listens)
 		return 0;
 	return err;
 }
 
-int lb_accept_open(const struct lb_addr *addr, bool exclusive)
+int lb_accept_open(const struct lb_addr *addr, bool exclusive, bool nonlocal)
 {
 	LB_AUTO_CLOSE int fd = -1;
 	int err;
@@ -93,11 +96,11 @@ int lb_accept_open(const struct lb_addr *addr, bool exclusive)
 	if (fd < 0)
 		return -errno;
 	if (exclusive && !accept_shares) {
-		err = accept_look_for_others(addr);
+		err = accept_look_for_others(addr, nonlocal);
 		if (err)
 			return err;
 	}
-	err = accept_bind_and_listen(fd, addr, true);
+	err = accept_bind_and_listen(fd, addr, true, nonlocal);
 	if (!err && accept_migrate_fd >= 0)
 		err = lb_migrate_attach(accept_migrate_fd, fd);
 	return err ? err : LB_TAKE_FD(fd);

@@ -34,9 +34,10 @@ void lb_accept_share(int migrate_fd);
 /*
  * Opens a listening SO_REUSEPORT socket for <addr>; IPv6 sockets are V6ONLY. Returns the descriptor
  * or -errno. With <exclusive>, it also returns -EADDRINUSE when another process listens there with
- * SO_REUSEPORT, unless lb_accept_share() allows that. Any thread.
+ * SO_REUSEPORT, unless lb_accept_share() allows that. With <nonlocal>, the host need not have
+ * the address. Any thread.
  */
-int lb_accept_open(const struct lb_addr *addr, bool exclusive);
+int lb_accept_open(const struct lb_addr *addr, bool exclusive, bool nonlocal);
 
 /*
  * Sets the options of lb_accept_open() on <fd>, which another process has bound and listens on.

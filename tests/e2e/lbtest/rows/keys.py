@@ -364,6 +364,20 @@ row(allow_list=[CLIENT_ADDR[4]])(denied, "allow_list")
 row(allow_list_file="@other")(denied, "allow_list_file")
 
 
+@row(deny_list=[P], acl_reset=True, rate_limit={"connections_per_second": 1000})
+def acl_reset(s):
+    s.warms = True
+    s.expect("reset reset", reason="acl_denied")
+    s.reload(acl_reset=False)
+    s.expect("silence")
+
+
+@row(nonlocal_bind=True)
+def nonlocal_bind(s):
+    """reload/test_listen_addresses.py has an address that comes later."""
+    warm_one(s)
+
+
 @row(acl_cut_existing=True)
 def acl_cut_existing(s):
     client = warm_one(s)

@@ -1,0 +1,53 @@
+# SPDX-License-Identifier: MIT
+"""Rules that listen at a host name, or at an address that the host gets later."""
+import pytest
+
+from lbtest import dns
+from lbtest.daemon import rule
+from lbtest.net import LB, LB_ADDR
+from lbtest.reloading import LISTEN, addr, config, echo, reload  # echo is a fixture
+
+
+def is_served(net, address):
+    try:
+        with net.connect(address, LISTEN) as client:
+            return client.recv(1).isdigit()
+    except ConnectionRefusedError:
+        return False
+
+
+def at(listen, **keys):
+    return config(rule("r", listen, [addr()], **keys), acceleration="relay")
+
+
+def test_a_name_is_looked_up_at_the_start_and_at_each_reload(daemon, net, folder, echo):
+    def name(*families):
+        (folder / "hosts").write_text("".join(f"{LB_ADDR[f]} lb.example\n" for f in families))
+
+    def served():
+        return [f for f in (4, 6) if is_served(net, LB_ADDR[f])]
+    wrap = dns.wrap(folder, "nameserver 127.0.0.1\n")
+    name(4, 6, 4)
+    d = daemon(at(f"lb.example:{LISTEN}"), wrap=wrap).start()
+    assert served() == [4, 6]
+    name()
+    d.ctl("add", "r", addr(1))
+    reload(d, good=False)
+    assert "rules[0].listen: cannot look up the host name lb.example" in d.log
+    assert served() == [4, 6]
+    name(6)
+    reload(d)
+    assert served() == [6]
+
+
+@pytest.mark.parametrize(("address", "listen", "more"), [
+    ("10.81.0.77", "10.81.0.77", "/32"), ("fd81::77", "[fd81::77]", "/128 nodad")])
+def test_nonlocal_bind_waits_for_an_address(daemon, net, echo, address, listen, more):
+    d = daemon(at(f"127.0.0.1:{LISTEN}")).start()
+    reload(d, at(f"{listen}:{LISTEN}"), good=False)
+    reload(d, at(f"{listen}:{LISTEN}", nonlocal_bind=True))
+    net.ip(LB, f"addr add {address}{more} dev lb0")
+    try:
+        assert is_served(net, address)
+    finally:
+        net.ip(LB, f"addr del {address}{more.split()[0]} dev lb0")
