@@ -70,6 +70,7 @@ rules:
     allow_list: ["10.0.0.0/8"]
     deny_list: ["10.1.2.3"]
     client_connection_limit: 20
+    acl_reset: true
 
   - name: port-443
     listen: "0.0.0.0:443"

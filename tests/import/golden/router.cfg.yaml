@@ -13,6 +13,7 @@ rules:
     deny_list: ["10.6.0.0/16"]
     timeouts: {handshake_ms: 5s, connect_ms: 5s, idle_ms: 2h, half_closed_ms: 0}
     without_tls: forward_silent
+    acl_reset: true
     retries: 3
     redispatch: false
     backends:

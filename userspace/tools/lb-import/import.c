@@ -13,6 +13,7 @@
 #include "tools/lb-import/listeners.h"
 #include "tools/lb-import/nginx/nginx.h"
 #include "tools/lb-import/print.h"
+#include "tools/lb-import/refusals.h"
 #include "tools/lb-import/shorten.h"
 #include "tools/lb-import/verify.h"
 
@@ -114,25 +115,6 @@ static bool import_has_rules(const struct lb_job *job)
 	return rules && rules->count;
 }
 
-/* The originals count the connections of each IPv6 address. */
-static void import_check_client_limits(struct lb_job *job)
-{
-	const struct lb_node *rules = lb_node_get(job->root, "rules");
-
-	lb_node_each (rule, rules) {
-		const struct lb_node *limit = lb_node_get(rule, "client_connection_limit");
-		const struct lb_node *addresses = lb_node_get(rule, "listen");
-		bool ipv6 = lb_node_get(rule, "accept_proxy_protocol");
-
-		lb_node_each (address, addresses)
-			ipv6 |= address->text[0] == '[';
-		job->rule = rule;
-		if (limit && ipv6)
-			lb_remark_outage(limit->from,
-					 "the hosts of an IPv6 /64 network now share this limit");
-	}
-}
-
 /* The first value that has a variable, or NULL. */
 static const struct lb_node *import_find_variable(const struct lb_node *node)
 {
@@ -165,7 +147,7 @@ static enum lb_import_result import_run(struct lb_job *job, const struct lb_impo
 	import_translate(job, input);
 	lb_affinity(job);
 	lb_listeners_settle(job);
-	import_check_client_limits(job);
+	lb_refusals_settle(job);
 	if (import_has_rules(job))
 		lb_verify(job);
 	if (input->without_defaults)

@@ -4,7 +4,6 @@
 
 #include <string.h>
 
-#include "base/cleanup.h"
 #include "tools/lb-import/output.h"
 #include "tools/lb-import/print.h"
 #include "tools/lb-import/remarks.h"
@@ -44,14 +43,12 @@ static const char *includable_name(struct lb_job *job, const char *name, const c
 /* Renames the tables and limits in and below <node>, which rules share by their names. */
 static void includable_rename_shared(struct lb_node *node, const char *suffix)
 {
-	static const char *const paths[] = {"sticky.table", "shared_limit.name"};
+	struct lb_node *name = lb_node_get(node, "sticky.table");
 
-	for (size_t i = 0; i < LB_ARRAY_SIZE(paths); i++) {
-		struct lb_node *name = lb_node_get(node, paths[i]);
-
-		if (name)
-			name->text = lb_job_print(node->from->job, "%.64s-%s", name->text, suffix);
-	}
+	if (!node->key && !strcmp(node->parent->key, "shared_limits"))
+		name = lb_node_get(node, "name");
+	if (name)
+		name->text = lb_job_print(node->from->job, "%.64s-%s", name->text, suffix);
 	lb_node_each (child, node)
 		includable_rename_shared(child, suffix);
 }

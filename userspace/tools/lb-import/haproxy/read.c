@@ -137,6 +137,17 @@ static void haproxy_read_section(struct reader *r)
 	r->section = s;
 }
 
+/* Of most keywords the last one counts, but not of `maxconn` in `global`. */
+static bool haproxy_read_is_ignored(const struct reader *r)
+{
+	const struct lb_stmt *first =
+		lb_stmt_is(r->section, "global") && lb_stmt_is(r->line, "maxconn")
+			? lb_stmt_find(r->section, "maxconn")
+			: NULL;
+
+	return first && !lb_stmt_is(first, "maxconn 0");
+}
+
 static void haproxy_read_dispatch(struct reader *r)
 {
 	if (!lb_haproxy_branches_pass(&r->branches, r->line))
@@ -146,6 +157,8 @@ static void haproxy_read_dispatch(struct reader *r)
 		r->line->words.at[0] = lb_job_print(r->word.job, "no");
 	if (lb_stmt_is(r->line, LB_HAPROXY_SECTIONS))
 		haproxy_read_section(r);
+	else if (haproxy_read_is_ignored(r))
+		lb_remark_note(r->line, "HAProxy keeps the first one, so this one is left out");
 	else if (r->section)
 		lb_stmt_append(r->section, r->line);
 	else
