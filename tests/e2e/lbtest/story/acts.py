@@ -37,6 +37,7 @@ class Act:
     kind: str  # calm, outage, return, restart or burst
     began: float
     settled: float = None  # from then on, the daemon too must know of the change
+    check_waits: float = 0  # how long a check that is under way may still wait
     stall: float = 0  # the longest time for which the story or a program got no processor
     records: tuple = field(default_factory=lambda: (Record(), Record()))  # original, import
 
@@ -57,9 +58,9 @@ class Story:
             await self._start()
             await self._outage("refuses", Server.refuse, keep=True)
             await self._restart()
-            await self._outage("dies silently", Server.die)
+            await self._outage("dies silently", Server.die, min(plan.interval, 1))
             if plan.interval and any(role.dialogue.ill for role in plan.roles):
-                await self._outage("fails its checks", Server.fall_ill, keep=True)
+                await self._outage("fails its checks", Server.fall_ill, plan.answer, keep=True)
             await self._burst()
         finally:
             watcher.cancel()
@@ -81,7 +82,7 @@ class Story:
         for side, record in self._both():
             record.checks = set().union(*(server.checks for server in side.servers.values()))
 
-    async def _outage(self, name, change, keep=False):
+    async def _outage(self, name, change, check_waits=0, keep=False):
         plan = self.plan
         if plan.affinity or keep:
             self._begin(f"before it {name}", "calm")
@@ -91,14 +92,14 @@ class Story:
         await self._stream_until_noticed(False, plan.notice, plan.interval)
         await self._stream(plan.watch)
         await self._census(keep)
-        await self._return(f"returns after it {name}")
+        await self._return(f"returns after it {name}", check_waits)
         for side in self.sides:
             side.close_kept()
 
-    async def _return(self, name):
+    async def _return(self, name, check_waits):
         plan = self.plan
-        self._begin(name, "return", Server.recover)
-        await self._stream_until_noticed(True, plan.recover, plan.down_interval + plan.interval)
+        self._begin(name, "return", Server.recover).check_waits = check_waits
+        await self._stream_until_noticed(True, plan.recover, plan.down_interval + check_waits)
         await self._stream(plan.ramp)
         # After a return, HAProxy's round robin gives one server a dozen clients in a row.
         await self._wave()

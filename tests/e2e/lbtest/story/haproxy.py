@@ -141,7 +141,7 @@ class Composer:
         for role in plan.roles:
             role.dialogue = dialogue
         plan.interval, plan.down_interval = inter + dialogue.delay, down + dialogue.delay
-        plan.unnoticed = (fall - 1) * fast
+        plan.answer, plan.unnoticed = answer or inter, (fall - 1) * fast
         plan.notice = (fall + 1) * (2 * inter + answer)
         plan.recover = (rise + 1) * (down + inter + dialogue.delay) + answer
         self.consequences()

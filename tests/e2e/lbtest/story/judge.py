@@ -45,8 +45,9 @@ class Verdict:
         # A wait. A refused attempt is repeated after its time limit, or after at most a second.
         self.long = 0.75 * min(plan.connect, 1)
         self.interval = plan.down_interval if act.kind == "return" else plan.interval
-        if self.interval and act.kind == "return" and "silently" in act.name:
-            self.interval += min(plan.interval, 1)  # a check may just be waiting in vain
+        # A check that has begun before the return may wait in vain first.
+        if self.interval and act.kind == "return":
+            self.interval += act.check_waits
 
     def kinds(self):
         if self.act.kind == "restart" and self._checks_may_have_noticed():

@@ -68,6 +68,9 @@ class Composer:
         self.setting(f"proxy_timeout {self.pick('1s', '1s', '20s')}")
         if self.maybe(0.7):
             self.setting("proxy_responses 1")
+        elif self.maybe(0.6):
+            self.setting("proxy_responses 0")
+            self.plan.client = Client("udp", one_way=True)
         if self.maybe(0.2):
             self.setting("proxy_requests 1")
 

@@ -44,6 +44,7 @@ class Client:
     header: bool = False  # it begins with a PROXY header
     source: str = None
     certificate: bool = False
+    one_way: bool = False  # its datagram gets no answer
 
 
 @dataclass
@@ -59,6 +60,7 @@ class Plan:
 
     interval: float = 0  # of checks; 0: there are none
     down_interval: float = 0
+    answer: float = 0    # how long a check waits for the right answer
     notice: float = 0    # by then the original has noticed a dead server, if it ever does
     recover: float = 0   # by then it has noticed a server's return
     ramp: float = 0      # after that, the server needs so long for its full share

@@ -49,6 +49,7 @@ class Server:
         self.sockets, self.tasks = [], set()
         self.is_ill = self.is_silent = False
         self.gate, self.waiting = asyncio.Event(), 0  # clients get answers while the gate is open
+        self.expected = {}  # {datagram: a future that takes the place of an answer}
         self.checks = set()  # how they have arrived
         self.gate.set()
         self.recover()
@@ -92,7 +93,11 @@ class Server:
     def _answer_datagram(self, sock):
         with contextlib.suppress(OSError):
             data, peer = sock.recvfrom(2000)
-            sock.sendto(self._answer(*_split_header(data)[:2]), peer)
+            header, source, data = _split_header(data)
+            if data not in self.expected:
+                sock.sendto(self._answer(header, source), peer)
+            elif not self.expected[data].done():
+                self.expected[data].set_result(self._answer(header, source))
 
     def _answer(self, header, source):
         return f"<<{self.role.name}|{header}|{source}>>".encode()

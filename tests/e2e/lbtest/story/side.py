@@ -184,9 +184,12 @@ class Side:
         if client.kind == "tls":
             await wire.start_tls(_tls_context(client.alpn, client.certificate and self.pem),
                                  server_hostname=client.name)
-        wire.send(_client_hello(client.name, client.alpn) if client.kind == "hello"
-                  else client.first_bytes + QUESTION)
         received = b""
+        if client.one_way:
+            received = await self._deliver(wire, f"{visit.source} {visit.began}".encode())
+        else:
+            wire.send(_client_hello(client.name, client.alpn) if client.kind == "hello"
+                      else client.first_bytes + QUESTION)
         while not (answer := _ANSWER.search(received)):
             if not (data := await wire.receive()):
                 return
@@ -196,6 +199,14 @@ class Side:
             visit.transport += " of another address"
         if wire.tls and wire.tls.selected_alpn_protocol():
             visit.transport += " " + wire.tls.selected_alpn_protocol()
+
+    async def _deliver(self, wire, datagram):
+        """Returns what the server that gets <datagram> would have answered."""
+        arrival = asyncio.get_running_loop().create_future()
+        for server in self.servers.values():
+            server.expected[datagram] = arrival
+        wire.send(datagram)
+        return await arrival
 
     async def finish(self):
         """Waits until each client has its answer or has failed."""
