@@ -1,4 +1,4 @@
-# Imported from original, with 14 differences. `man lb-import` says what differs for every file.
+# Imported from original, with 13 differences. `man lb-import` says what differs for every file.
 # original:10: differs: `http-request` has no counterpart and is left out [security]
 # original:9: differs: `bind`: /run/web.sock is left out: a rule listens only on IP addresses
 #   [outage]
@@ -46,7 +46,6 @@ rules:
   #   connections a second; HAProxy refuses all of them [other]
   # original:27: differs: `tcp-request content reject`: this condition cannot be carried over, so
   #   clients that it rejects may now be served [other]
-  # original:23: differs: `timeouts.connect_ms` can be at most 1h [timing]
   - name: mqtt
     listen: "0.0.0.0:1883"
     backends:

@@ -144,6 +144,9 @@ void lb_shared_limit(struct lb_node *map, const char *path, const struct lb_stmt
 	struct lb_node *node = lb_node_time(map, path, ms < max_ms ? ms : max_ms);
 
 	node->from = s ?: node->from;
+	/* The kernel gives a connect up long before. Only a TLS handshake can take that long. */
+	if (!strcmp(path, "timeouts.connect_ms") && !lb_node_get(map, "backend_tls"))
+		return;
 	if (ms > max_ms)
 		lb_remark_timing(node->from, "`%s` can be at most %s", path, node->text);
 }
@@ -186,7 +189,10 @@ void lb_shared_access_log(const struct lb_stmt *s, const char *path, const char 
 		node->sample = lb_word_has_variable(path) ? "syslog" : NULL;
 		if (facility && lb_word_among(facility, "user|local*"))
 			lb_node_text(log, "facility", facility);
-		lb_remark_note(s, "the access log has its own format, and covers all rules");
+		lb_remark_note(s, "the access log has its own format, and covers all rules%s",
+			       strcmp(path, LB_SHARED_LOG_FILE)
+				       ? ""
+				       : "; without systemd, create its folder");
 	}
 	s->job->rule = rule;
 }

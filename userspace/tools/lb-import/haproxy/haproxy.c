@@ -12,21 +12,18 @@
 #include "tools/lb-import/haproxy/tls.h"
 
 #define GLOBAL_CARRIED "maxconn|log|setenv|presetenv|default-path|hard-stop-after|grace"
-#define GLOBAL_HARMLESS                                                                            \
-	"daemon|master-worker|mworker-*|user|group|uid|gid|chroot|pidfile|stats|nbproc|nbthread|"  \
-	"cpu-*|thread-group*|numa-*|ulimit-n|fd-hard-limit|strict-limits|no|tune.*|debug|quiet|"   \
-	"node|description|log-*|spread-checks|max-spread-checks|"                                  \
-	"close-spread-time|ssl-mode-async|ssl-engine|"                                             \
-	"server-state-*|nosplice|noepoll|nopoll|nokqueue|noreuseport|maxpipes|localpeer|"          \
-	"set-dumpable|expose-*|external-check|insecure-*|lua-prepend-path|unix-bind|zero-warning|" \
-	"h1-*|"                                                                                    \
-	"httpclient.*|setcap|busy-polling|maxzlibmem|maxcomp*|profiling.*|nosepoll|noevports|"     \
-	"nogetaddrinfo|no-memory-trimming|prealloc-fd|thread-hard-limit|stats-file|anonkey|set-"   \
-	"var*|"                                                                                    \
-	"warn-blocked-traffic-after|cluster-secret|limited-quic|no-quic|h2-*|51degrees-*|wurfl-*|" \
-	"deviceatlas-*|maxconnrate 0|maxsessrate 0|maxsslrate 0|maxsslconn "                       \
-	"0|harden.reject-privileged-ports.quic|"                                                   \
-	"harden.reject-privileged-ports.tcp off"
+#define GLOBAL_HARMLESS                                                                          \
+	"daemon|master-worker|mworker-*|user|group|uid|gid|chroot|pidfile|stats|nbproc|"         \
+	"nbthread|cpu-*|thread-group*|numa-*|ulimit-n|fd-hard-limit|strict-limits|no|tune.*|"    \
+	"debug|quiet|node|description|log-*|spread-checks|max-spread-checks|close-spread-time|"  \
+	"ssl-mode-async|ssl-engine|server-state-*|nosplice|noepoll|nopoll|nokqueue|noreuseport|" \
+	"maxpipes|localpeer|set-dumpable|expose-*|external-check|insecure-*|lua-prepend-path|"   \
+	"unix-bind|zero-warning|h1-*|httpclient.*|setcap|busy-polling|maxzlibmem|maxcomp*|"      \
+	"profiling.*|nosepoll|noevports|nogetaddrinfo|no-memory-trimming|prealloc-fd|"           \
+	"thread-hard-limit|stats-file|anonkey|set-var*|warn-blocked-traffic-after|"              \
+	"cluster-secret|limited-quic|no-quic|h2-*|51degrees-*|wurfl-*|deviceatlas-*|"            \
+	"maxconnrate 0|maxsessrate 0|maxsslrate 0|maxsslconn 0|"                                 \
+	"harden.reject-privileged-ports.quic|harden.reject-privileged-ports.tcp off"
 /* With these a script acts by itself. Any other part of it needs a line that is a difference. */
 #define LUA_ACTS "register_task|register_init|event_sub"
 
@@ -41,13 +38,13 @@
 	"option redis-check|option smtpchk|option ldap-check|option ssl-hello-chk|"              \
 	"option external-check|option spop-check|retry-on|tcp-request connection|"               \
 	"tcp-request session|tcp-request content|tcp-request inspect-delay"
-#define PROXY_HARMLESS                                                                            \
-	"description|id|guid|stats|hash-type|fullconn|bind-process|grace|log-*|error-log-format|" \
-	"unique-id-*|email-alert|load-server-state-from-file|server-state-file-name|"             \
-	"external-check|tcp-response inspect-delay|"                                              \
-	"tcp-response content accept|option tcplog|option httplog|option httpslog|"               \
-	"option dontlog*|option log*|option contstats|option socket-stats|option splice-*|"       \
-	"option tcp-smart-*|option abortonclose|option idle-close-on-response|"                   \
+#define PROXY_HARMLESS                                                                      \
+	"description|id|guid|stats|hash-type|fullconn|bind-process|grace|log-*|"            \
+	"error-log-format|unique-id-*|email-alert|load-server-state-from-file|"             \
+	"server-state-file-name|external-check|tcp-response inspect-delay|"                 \
+	"tcp-response content accept|option tcplog|option httplog|option httpslog|"         \
+	"option dontlog*|option log*|option contstats|option socket-stats|option splice-*|" \
+	"option tcp-smart-*|option abortonclose|option idle-close-on-response|"             \
 	"rate-limit sessions 0|hash-balance-factor 0"
 /* HAProxy ignores these in `mode tcp`. */
 #define PROXY_HTTP                                                                             \

@@ -329,6 +329,20 @@ static void keepalived_name_sync(const struct lb_stmt *block)
 		lb_remark_outage(s, "connections now end when their address moves to another host");
 }
 
+/* The host that <vrrp> has made the standby lacks the addresses. IPVS does not need them. */
+static void keepalived_listen_on_standby(const struct lb_stmt *vrrp)
+{
+	const struct lb_node *rules = lb_node_get(vrrp->job->root, "rules");
+
+	vrrp->job->rule = NULL;
+	lb_node_each (rule, rules)
+		if (lb_node_get(rule, "protocol"))
+			lb_remark_note(vrrp,
+				       "for UDP, the standby needs the sysctl ip_nonlocal_bind");
+		else
+			lb_node_word(rule, "nonlocal_bind", "true");
+}
+
 void lb_keepalived_translate(const struct lb_stmt *root)
 {
 	const struct lb_stmt *vrrp = lb_stmt_find(root, "vrrp_instance");
@@ -339,10 +353,8 @@ void lb_keepalived_translate(const struct lb_stmt *root)
 		if (lb_stmt_is(s, "virtual_server"))
 			keepalived_virtual_server(s);
 		else if (s == vrrp)
-			lb_remark_note(
-				s,
-				"keepalived goes on moving the addresses: remove only its virtual "
-				"servers. The standby needs the sysctl ip_nonlocal_bind to listen");
+			lb_remark_note(s, "keepalived goes on moving the addresses: remove only "
+					  "its virtual servers");
 		else if (lb_stmt_is(s, "global_defs") && lb_stmt_find(s, "lvs_timeouts"))
 			lb_remark_skip(s, "global_defs but lvs_timeouts");
 		else if (lb_stmt_is(s, STAYS))
@@ -350,4 +362,6 @@ void lb_keepalived_translate(const struct lb_stmt *root)
 		else if (!lb_stmt_is(s, "virtual_server_group"))
 			lb_remark_unknown(s);
 	}
+	if (vrrp)
+		keepalived_listen_on_standby(vrrp);
 }
