@@ -388,7 +388,8 @@ struct lb_plan_step lb_plan_next(struct lb_session *s, uint64_t selected)
 	if (s->tries >= TRIES_MAX)
 		return plan_refusal;
 	if (s->port_closed)
-		return s->port_silent ? plan_retry_same(s) : plan_refusal;
+		return s->port_silent || !s->served_by->config->redispatch ? plan_retry_same(s)
+									   : plan_refusal;
 	if (plan_found_no_way_back(s))
 		p->insists = false;
 	if (p->pause_until_ms)

@@ -105,7 +105,7 @@ def two_servers(s, **keys):
     s.counts_syns = False
 
 
-def closed_row(name, verdict, reason, **keys):
+def closed_row(name, verdict, reason, tries=1, **keys):
     def play(s):
         two_servers(s, **keys)
         nft(s, "input", f"ip daddr {FIRST} tcp dport {B} {verdict}", side=BACKEND)
@@ -113,8 +113,8 @@ def closed_row(name, verdict, reason, **keys):
         s.expect("A A", port=A)
         for client in s.expect("reset reset", port=B, reason=reason):
             line = s.line_of(client)
-            assert (line["listener"], line["tries"]) == (f"{LB_ADDR[4]}:{B}", "1")
-            assert line["failed"].startswith(f"{FIRST}:{B}:")
+            assert (line["listener"], line["tries"]) == (f"{LB_ADDR[4]}:{B}", str(tries))
+            assert line["failed"].startswith(f"{FIRST}:{B}:") and SECOND not in line["failed"]
         s.run("nft flush ruleset", BACKEND)
         each_port(s)
         assert not s.daemon.count_log(f"backend {FIRST}")
@@ -124,6 +124,8 @@ def closed_row(name, verdict, reason, **keys):
 closed_row("closed_port_of_a_range", "reject with tcp reset", "connect_failed")
 closed_row("closed_port_and_sticky", "reject with tcp reset", "connect_failed",
            sticky={"enabled": True})
+closed_row("closed_port_is_tried_again", "reject with tcp reset", "connect_failed", tries=2,
+           redispatch=False, retries=1)
 closed_row("silent_port_of_a_range", "drop", "connect_timeout", timeouts={"connect_ms": 800})
 
 
