@@ -150,6 +150,32 @@ def each_route_has_its_own_header_and_fails_alone(s):
     assert s.by_name(*names[:2]) == ["-", "B"]
 
 
+@story("first_bytes.cfg")
+def first_bytes_select_the_server_and_a_silent_client_waits_for_its_own(s):
+    assert s.by_name("example.org") == ["B"]
+    assert [s.connect(says)[0] for says in (b"SSH-2.0\r\n", b"hello\n", b"QUIT\n")] == list("AC-")
+    silent = s.connect_silently()
+    wait_until(lambda: s.servers["A"].clients == 2, WAIT, "the silent client has its server")
+    silent.sendall(b"hello\n")
+    assert silent.recv(1) == b"A"
+
+
+@story("nbsrv.cfg")
+def another_backend_serves_while_the_first_has_no_server(s):
+    assert s.clients(2) == "AA"
+    s.set_health("A", False)
+    assert s.clients(4) == "BBCC"
+    s.set_health("A", True)
+    assert s.clients(2) == "AA"
+
+
+@story("use_server.cfg")
+def the_clients_of_a_server_that_is_down_get_the_others(s):
+    assert s.by_name("a.example.org", "example.org") == ["A", "B"]
+    s.set_health("A", False)
+    assert s.by_name("a.example.org") == ["B"]
+
+
 # --- nginx ----------------------------------------------------------------------------------------
 
 
@@ -200,6 +226,12 @@ def a_leading_dot_matches_at_any_depth(s):
     # A group's only server is never left out.
     s.servers["A"].listen()
     assert s.by_name(names[0]) == ["A"]
+
+
+@story("preread.conf")
+def a_silent_client_is_closed_and_gets_no_server(s):
+    assert s.by_name("example.org") == ["B"] and s.connect(b"SSH-2.0\r\n")[0] == "A"
+    assert s.connect(b"")[0] == "-" and s.servers["A"].clients == 1
 
 
 @story("udp.conf")

@@ -50,14 +50,14 @@ def test_a_file_to_include_has_no_defaults(importer):
 
 def test_names_and_certificates_come_from_the_files_that_haproxy_reads(importer):
     done = importer({"h.cfg": "frontend f\n bind :443\n tcp-request inspect-delay 1s\n"
+                              " tcp-request content accept if { req.ssl_hello_type 1 }\n"
                               " use_backend a if { req.ssl_sni -f names }\n"
                               "listen a\n bind :444 ssl crt certs/\n server s 10.0.0.1:80\n",
                      "names": "# ours\na.org\r\n b.org\n",
                      "certs/b.pem": "", "certs/a.pem": "", "certs/a.pem.key": ""})
     routed, encrypted = yaml.safe_load(done.stdout)["rules"]
-    assert done.returncode == 0 and routed["sni"][0]["names"] == ["a.org", "b.org"]
-    assert encrypted["tls"] == {"cert": "certs/a.pem", "key": "certs/a.pem.key",
-                                "certificates": [{"cert": "certs/b.pem"}]}
+    assert done.returncode == 0 and routed["routes"][0]["names"] == ["a.org", "b.org"]
+    assert encrypted["tls"]["cert"] == "certs/"
 
 
 @pytest.mark.parametrize(("entries", "key", "value"), [
@@ -84,13 +84,14 @@ def test_a_variable_in_a_number_needs_its_value(importer):
     assert yaml.safe_load(importer(files, env={"TRIES": "9"}).stdout)["rules"][0]["retries"] == 9
 
 
-def test_many_names_take_several_routes_and_routes_beyond_the_limit_are_named(importer):
+def test_many_names_fit_into_one_route_and_routes_beyond_the_limit_are_named(importer):
     def imported(targets):
         entries = "".join(f"n{i}.org 10.0.0.1:{port};\n" for i, port in enumerate(targets))
         done = importer({"n.conf": f"map $ssl_preread_server_name $to {{\n{entries}}}\n"
                                    "server { listen 443; ssl_preread on; proxy_pass $to; }"})
-        routes = yaml.safe_load(done.stdout)["rules"][0]["sni"]
-        return done.returncode, sum(len(r["names"]) for r in routes), done.stderr.count("differs")
+        routes = yaml.safe_load(done.stdout)["rules"][0]["routes"]
+        names = sum(len(s["names"]) for r in routes for s in r.get("match", [r]))
+        return done.returncode, names, done.stderr.count("differs")
     assert imported([443] * 3000) == (0, 3000, 0)
     assert imported(range(1, 1031)) == (2, 1023, 7)
 

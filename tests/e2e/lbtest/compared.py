@@ -39,6 +39,7 @@ class Server:
     def __init__(self, net, letter):
         self.net, self.letter = net, letter
         self.healthy, self.slow, self.slow_checks = True, False, 0
+        self.clients = 0  # connections, also those of checks
         self.listen()
 
     def listen(self):
@@ -63,6 +64,7 @@ class Server:
                 self.udp.sendto(self.letter.encode(), peer)
 
     def _one(self, conn, _):
+        self.clients += 1
         first, answer = conn.recv(4096), self.letter
         if first.startswith(b"PROXY "):
             first, answer = first.partition(b"\n")[2] or conn.recv(4096), answer + "+"
@@ -164,11 +166,14 @@ class Stage:
         """Returns what a client gets, and its connection, which stays open."""
         conn = None
         try:
-            conn = self.stack.enter_context(self.net.connect(LB_ADDR[4], PORT, WAIT * PATIENCE))
+            conn = self.connect_silently()
             conn.sendall(says)
             return conn.recv(2).decode() or "-", conn
         except ConnectionError:
             return "-", conn
+
+    def connect_silently(self):
+        return self.stack.enter_context(self.net.connect(LB_ADDR[4], PORT, WAIT * PATIENCE))
 
     def clients(self, count):
         """What so many clients get, one after the other, sorted."""

@@ -15,8 +15,8 @@ defaults:
   health_check: {rise: 2}
 
 rules:
-  # original:11: differs: `use_backend app` is left out: routes depend only on the port, and on the
-  #   name and ALPN of TLS that passes through [other]
+  # original:11: differs: `use_backend`: app gets no clients by this test of `path_beg`, which
+  #   routes cannot make [routing]
   # original:15: differs: `mode http` becomes TCP: connections are balanced, not requests, and
   #   nothing is read or changed [other]
   # original:16: differs: `server`: the option `agent-check` has no counterpart and is left out
@@ -39,22 +39,23 @@ rules:
       timeout_ms: 1s
       fall: 3
 
+  # original:26: differs: `tcp-request connection reject`: a client above the rate still gets 20 new
+  #   connections a second; HAProxy refuses all of them [security]
+  # original:27: differs: `tcp-request content reject`: this test of
+  #   `req.payload(0,0),mqtt_is_valid` cannot be carried over, so clients that it rejects may now be
+  #   served [security]
   # original:22: differs: `balance rdp-cookie` has no counterpart: servers take turns [routing]
   # original:28: differs: `stick on`: clients can stick only by their address, without a condition
   #   [routing]
-  # original:26: differs: `tcp-request connection reject`: a client above the rate still gets 20 new
-  #   connections a second; HAProxy refuses all of them [other]
-  # original:27: differs: `tcp-request content reject`: this condition cannot be carried over, so
-  #   clients that it rejects may now be served [other]
   - name: mqtt
     listen: "0.0.0.0:1883"
+    rate_limit: {connections_per_second: 20, burst: 200}
     backends:
       - {name: a, addr: "10.0.0.1:1883"}
       - {name: b, addr: "10.0.0.2:1883"}
       - {name: d, addr: "10.0.0.4:1883", check: {enabled: false}}
     timeouts: {connect_ms: 1h}
     health_check: {interval_ms: 2s, fast_interval_ms: 2s, timeout_ms: 2s, fall: 500}
-    rate_limit: {connections_per_second: 20, burst: 200}
 
   # original:39: note: `server`: HAProxy ignores what follows an empty word, so it is left out
   - name: secure

@@ -74,16 +74,14 @@ rules:
 
   - name: port-443
     listen: "0.0.0.0:443"
-    timeouts: {handshake_ms: 30s, idle_ms: 10min}
-    without_tls: forward
+    timeouts: {inspect_ms: 30s, handshake_ms: 30s, idle_ms: 10min}
     accept_proxy_protocol: ["0.0.0.0/0"]
     proxy_protocol: v1
     retries: each
-    backends: ["127.0.0.1:8443"]
     passive_health: {enabled: false}
-    sni:
+    routes:
       - name: dns
-        names: [example.org, "**.example.org", shop.io, www.shop.io]
+        names: [example.org, "**.example.org", www.shop.io, shop.io]
         backends:
           - {addr: "10.0.0.1:53", weight: 2}
           - "10.0.0.2:53"
@@ -97,3 +95,6 @@ rules:
       - name: "10.0.0.25_465"
         names: ["mail.**"]
         backends: ["10.0.0.25:465"]
+      - name: "127.0.0.1_8443"
+        sends: [tls, other]
+        backends: ["127.0.0.1:8443"]

@@ -11,16 +11,14 @@ rules:
     client_connection_limit: 20
     allow_list: ["10.0.0.0/8", "2001:db8::/32"]
     deny_list: ["10.6.0.0/16"]
-    timeouts: {handshake_ms: 5s, connect_ms: 5s, idle_ms: 2h, half_closed_ms: 0}
-    without_tls: forward_silent
+    timeouts: {inspect_ms: 5s, connect_ms: 5s, idle_ms: 2h, half_closed_ms: 0}
     acl_reset: true
     retries: 3
     redispatch: false
     backends:
       - {name: old, addr: "10.0.0.9:443", source: "10.0.0.2"}
-    sni:
+    routes:
       - name: acme
-        names: ["*", shop.example.org, www.shop.example.org, m.shop.example.org, "**.shop.example"]
         alpn: [acme-tls/1]
         backends:
           - {name: certbot, addr: "127.0.0.1:8443"}

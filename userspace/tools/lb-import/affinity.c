@@ -114,7 +114,7 @@ void lb_affinity(struct lb_job *job)
 	struct lb_array pools = {0};
 
 	lb_node_each (rule, rules) {
-		const struct lb_node *routes = lb_node_get(rule, "sni");
+		const struct lb_node *routes = lb_node_get(rule, "routes");
 
 		affinity_add(&pools, rule, rule);
 		lb_node_each (route, routes)

@@ -49,6 +49,26 @@ bool lb_clients_add(struct lb_job *job, struct lb_clients *set, const char *text
 	return true;
 }
 
+bool lb_clients_add_range(struct lb_job *job, struct lb_clients *set, const char *text)
+{
+	size_t size = strcspn(text, "-");
+	struct lb_clients ends = {0};
+
+	if (!text[size] || !lb_clients_add(job, &ends, lb_job_copy(job, text, size)) ||
+	    !lb_clients_add(job, &ends, text + size + 1) || ends.family[0].count != 2 ||
+	    ends.family[0].at[0].from > ends.family[0].at[1].to)
+		return false;
+	clients_push(job, &set->family[0], ends.family[0].at[0].from, ends.family[0].at[1].to);
+	return true;
+}
+
+unsigned int lb_clients_prefix_bits(const char *text)
+{
+	struct lb_prefix p = {0};
+
+	return lb_prefix_parse(text, &p) && lb_prefix_parse_netmask(text, &p) ? 0 : p.bits;
+}
+
 void lb_clients_join(struct lb_job *job, struct lb_clients *set, struct lb_clients more)
 {
 	for (int f = 0; f < 2; f++)
@@ -95,8 +115,7 @@ struct lb_clients lb_clients_all(struct lb_job *job)
 	return lb_clients_others(job, (struct lb_clients){0});
 }
 
-static struct lb_clients clients_without(struct lb_job *job, struct lb_clients a,
-					 struct lb_clients b)
+struct lb_clients lb_clients_without(struct lb_job *job, struct lb_clients a, struct lb_clients b)
 {
 	struct lb_clients outside = lb_clients_others(job, a);
 
@@ -106,7 +125,46 @@ static struct lb_clients clients_without(struct lb_job *job, struct lb_clients a
 
 struct lb_clients lb_clients_both(struct lb_job *job, struct lb_clients a, struct lb_clients b)
 {
-	return clients_without(job, a, lb_clients_others(job, b));
+	return lb_clients_without(job, a, lb_clients_others(job, b));
+}
+
+struct lb_clients lb_clients_tidy(struct lb_job *job, struct lb_clients set)
+{
+	return lb_clients_without(job, set, (struct lb_clients){0});
+}
+
+/* The number of the ranges of <b> that touch one of <a>, or with <whole> lie inside one. */
+static size_t clients_count_in(struct lb_job *job, struct lb_clients a, struct lb_clients b,
+			       bool whole)
+{
+	size_t count = 0;
+
+	for (int f = 0; f < 2; f++) {
+		const struct lb_client_ranges *r = &a.family[f];
+
+		lb_job_spend(job, r->count + b.family[f].count);
+		for (size_t i = 0, j = 0; j < b.family[f].count; j++) {
+			struct lb_client_range one = b.family[f].at[j];
+
+			while (i < r->count && r->at[i].to < one.from)
+				i++;
+			count += i < r->count &&
+				 (whole ? r->at[i].from <= one.from && r->at[i].to >= one.to
+					: r->at[i].from <= one.to);
+		}
+	}
+	return count;
+}
+
+bool lb_clients_overlap(struct lb_job *job, struct lb_clients a, struct lb_clients b)
+{
+	return clients_count_in(job, a, b, false);
+}
+
+bool lb_clients_cover(struct lb_job *job, struct lb_clients set, struct lb_clients part)
+{
+	return clients_count_in(job, set, part, true) ==
+	       part.family[0].count + part.family[1].count;
 }
 
 /* The fewest prefixes that make up <set>, as texts. */
@@ -114,7 +172,7 @@ static struct lb_array clients_prefixes(struct lb_job *job, struct lb_clients se
 {
 	struct lb_array texts = {0};
 
-	set = clients_without(job, set, (struct lb_clients){0});
+	set = lb_clients_tidy(job, set);
 	for (int f = 0; f < 2; f++)
 		for (size_t i = 0; i < set.family[f].count; i++) {
 			struct lb_client_range r = set.family[f].at[i];
@@ -142,13 +200,21 @@ static struct lb_array clients_prefixes(struct lb_job *job, struct lb_clients se
 	return texts;
 }
 
+void lb_clients_write(struct lb_node *map, const char *path, struct lb_clients set)
+{
+	struct lb_array texts = clients_prefixes(map->from->job, set);
+
+	for (size_t i = 0; i < texts.count; i++)
+		lb_node_text(map, path, texts.at[i]);
+}
+
 static void clients_decide(struct lb_access *a)
 {
 	if (a->pending_allows)
 		lb_clients_join(a->job, &a->allowed, a->pending);
 	else
 		lb_clients_join(a->job, &a->denied,
-				clients_without(a->job, a->pending, a->allowed));
+				lb_clients_without(a->job, a->pending, a->allowed));
 	a->pending = (struct lb_clients){0};
 }
 

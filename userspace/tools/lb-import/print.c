@@ -103,12 +103,12 @@ static bool print_is_under(const struct lb_node *node, const char *keys)
 	return node->parent && node->parent->key && lb_word_among(node->parent->key, keys);
 }
 
-/* Rules, SNI routes and lists of mappings read better with a line for each entry. */
+/* Rules, routes and lists of mappings read better with a line for each entry. */
 static bool print_needs_lines(const struct lb_node *node)
 {
 	if (!node->count)
 		return false;
-	if (node->key ? !strcmp(node->key, "defaults") : print_is_under(node, "rules|sni|routes"))
+	if (node->key ? !strcmp(node->key, "defaults") : print_is_under(node, "rules|routes"))
 		return true;
 	lb_node_each (child, node)
 		if ((node->kind == LB_NODE_LIST && child->kind == LB_NODE_MAP) ||

@@ -53,7 +53,7 @@ static void remarks_add(const struct lb_stmt *s, enum lb_rank rank, const char *
 	bucket = &job->remarks->buckets[s->order % BUCKETS];
 	for (r = *bucket; r; r = r->same_bucket) {
 		lb_job_spend(job, 4);
-		if (r->s == s && !strcmp(r->text, text)) {
+		if (r->s->order == s->order && !strcmp(r->text, text)) {
 			r->rule = r->rule == job->rule ? r->rule : NULL;
 			return;
 		}

@@ -4,10 +4,11 @@
 #include <string.h>
 
 #include "tools/lb-import/defaults.h"
-#include "tools/lb-import/output.h"
+#include "tools/lb-import/health_port.h"
+#include "tools/lb-import/routes.h"
 
-/* These keys say what a rule or SNI route is, so they stay with it. */
-#define IDENTITY "name|names|alpn|listen|protocol|backends|sni|routes|without_tls|tls|udp"
+/* These keys say what a rule or route is, so they stay with it. */
+#define IDENTITY "name|listen|protocol|backends|routes|refuse|tls|udp|" LB_ROUTES_CONDITIONS
 
 /* The value that most of <values> have, if more than half of them and at least two do. */
 static struct lb_node *shorten_majority(const struct lb_array *values)
@@ -66,7 +67,8 @@ static void shorten_share_list(struct lb_job *job, struct lb_node *list, struct 
 	struct lb_array maps = {0};
 
 	lb_node_each (entry, list)
-		lb_job_push(job, &maps, entry);
+		if (!lb_node_get(entry, "refuse"))
+			lb_job_push(job, &maps, entry);
 	if (maps.count >= 2)
 		shorten_share(job, &maps, shared, IDENTITY);
 }
@@ -92,14 +94,20 @@ static void shorten_backends(const struct lb_node *pool)
 
 static void shorten_routes(struct lb_job *job, struct lb_node *rule, struct lb_node *routes)
 {
-	struct lb_node *last = routes->last, *names = lb_node_get(last, "names");
+	struct lb_node *last = routes->last;
 
 	shorten_share_list(job, routes, rule);
-	lb_node_each (route, routes)
+	lb_node_each (route, routes) {
+		struct lb_node *sets = lb_node_get(route, "match");
+
 		shorten_backends(route);
-	/* An SNI route for all names with nothing but its name and backends is the rule's own. */
-	if (routes->count > 1 && last->count == 3 && names->count == 1 &&
-	    !strcmp(names->first->text, "*")) {
+		shorten_unwrap(lb_node_get(route, "sends"));
+		lb_node_each (set, sets)
+			shorten_unwrap(lb_node_get(set, "sends"));
+	}
+	/* A route with nothing but its name and backends is the rule's own. */
+	if (routes->count > 1 && last->count == 2 && lb_node_get(last, "backends")) {
+		lb_health_port_forget_route(rule, last);
 		lb_node_move(lb_node_get(last, "backends"), rule);
 		lb_node_move(last, NULL);
 	}
@@ -111,7 +119,7 @@ void lb_shorten(struct lb_job *job, bool use_defaults)
 
 	shorten_unwrap(lb_node_get(job->root, "access_log"));
 	lb_node_each (rule, rules) {
-		struct lb_node *routes = lb_node_get(rule, "sni");
+		struct lb_node *routes = lb_node_get(rule, "routes");
 
 		shorten_unwrap(lb_node_get(rule, "listen"));
 		shorten_backends(rule);
@@ -121,7 +129,7 @@ void lb_shorten(struct lb_job *job, bool use_defaults)
 	if (use_defaults)
 		lb_defaults_gather(job, IDENTITY);
 	lb_node_each (rule, rules) {
-		struct lb_node *routes = lb_node_get(rule, "sni") ?: lb_node_get(rule, "routes");
+		struct lb_node *routes = lb_node_get(rule, "routes");
 
 		if (routes)
 			lb_node_move(routes, rule);

@@ -24,6 +24,28 @@ void lb_stmt_append(struct lb_stmt *block, struct lb_stmt *s)
 	block->last = s;
 }
 
+struct lb_stmt *lb_stmt_twin(const struct lb_stmt *block)
+{
+	struct lb_stmt *twin = lb_job_new(block->job, struct lb_stmt);
+
+	*twin = *block;
+	twin->first = twin->last = twin->next = NULL;
+	return twin;
+}
+
+struct lb_stmt *lb_stmt_copy(struct lb_stmt *block, const struct lb_stmt *s, const char *more)
+{
+	struct lb_array words = lb_word_split(s->job, more, " ");
+	struct lb_stmt *copy = lb_stmt_twin(s);
+
+	copy->words = (struct lb_array){0};
+	for (size_t i = 0; i < s->words.count + words.count; i++)
+		lb_job_push(s->job, &copy->words,
+			    i < s->words.count ? s->words.at[i] : words.at[i - s->words.count]);
+	lb_stmt_append(block, copy);
+	return copy;
+}
+
 void lb_stmt_fail(const struct lb_stmt *s, const char *fmt, ...)
 {
 	const char *text;

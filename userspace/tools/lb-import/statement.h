@@ -24,6 +24,10 @@ struct lb_stmt {
 /* Makes a statement without words, which is in no block yet. */
 struct lb_stmt *lb_stmt_new(struct lb_job *job, const char *file, uint32_t line);
 void lb_stmt_append(struct lb_stmt *block, struct lb_stmt *s);
+/* An empty block that has the words, the place and the defaults of <block>. */
+struct lb_stmt *lb_stmt_twin(const struct lb_stmt *block);
+/* Appends a copy of the line <s> to <block>, with the words of <more> at its end. */
+struct lb_stmt *lb_stmt_copy(struct lb_stmt *block, const struct lb_stmt *s, const char *more);
 _Noreturn void lb_stmt_fail(const struct lb_stmt *s, const char *fmt, ...) LB_PRINTF(2, 3);
 
 /* The word number <i>, from 0. It is "" beyond the last one, and when <s> is NULL. */

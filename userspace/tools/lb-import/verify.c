@@ -8,6 +8,7 @@
 #include "config/config.h"
 #include "tools/lb-import/print.h"
 #include "tools/lb-import/remarks.h"
+#include "tools/lb-import/routes.h"
 
 #define ROUNDS_MAX 64
 
@@ -52,7 +53,7 @@ static size_t verify_load(struct lb_job *job, struct refusal *refusals)
 static struct lb_node *verify_locate(struct lb_job *job, const char *path)
 {
 	struct lb_array steps = lb_word_split(job, path, ".[]");
-	struct lb_node *node = job->root, *rule = NULL;
+	struct lb_node *node = job->root, *rule = NULL, *route = NULL;
 
 	for (size_t i = 0; i < steps.count; i++) {
 		const char *step = steps.at[i];
@@ -66,8 +67,13 @@ static struct lb_node *verify_locate(struct lb_job *job, const char *path)
 			child = lb_node_get(node, step);
 		if (rule && lb_word_among(step, PROTECTING) && !strstr(path, "check"))
 			return rule;
+		/* Without one of its conditions, a route would take the clients of others. */
+		if (route && lb_word_among(step, LB_ROUTES_CONDITIONS))
+			return route;
 		if (!child)
 			break;
+		if (i == 3 && !strcmp(steps.at[2], "routes"))
+			route = child;
 		node = child;
 		if (i == 1 && !strcmp(steps.at[0], "rules"))
 			rule = node;

@@ -153,7 +153,8 @@ static void the_first_matching_use_backend_decides(void **state)
 		unsigned int port[LB_ARRAY_SIZE(names)][2] = {0};
 		struct imported got;
 
-		add("frontend f\n bind :443\n default_backend b9\n tcp-request inspect-delay 1s\n");
+		add("frontend f\n bind :443\n default_backend b9\n tcp-request inspect-delay 1s\n"
+		    " tcp-request content accept if { req.ssl_hello_type 1 }\n");
 		for (unsigned int n = 1 + draw(6); n; n--) {
 			const struct pattern *p = &patterns[draw(LB_ARRAY_SIZE(patterns))];
 			unsigned int backend = 1 + draw(4);
@@ -181,7 +182,7 @@ static void the_first_matching_use_backend_decides(void **state)
 					 got.yaml);
 		imported_fini(&got);
 	}
-	assert_true(same > FILES / 2);
+	assert_int_equal(same, FILES);
 }
 
 static void any_bytes_of_a_check_arrive_however_they_are_quoted(void **state)

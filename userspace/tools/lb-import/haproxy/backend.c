@@ -107,10 +107,10 @@ static void backend_add_server(struct backend *b, struct lb_haproxy_server *serv
 	const struct lb_haproxy_option *weight = lb_haproxy_server_option(server, "weight");
 	const struct lb_haproxy_option *state =
 		lb_haproxy_server_option(server, "disabled|enabled");
-	uint64_t share = weight && !b->use->server ? lb_stmt_number(weight->s, weight->value) : 1;
+	uint64_t share = weight ? lb_stmt_number(weight->s, weight->value) : 1;
 	const struct lb_stmt *s = server->s;
 	const char *target = backend_target(b, server);
-	bool backup = lb_haproxy_server_option(server, "backup") && !b->use->server;
+	bool backup = lb_haproxy_server_option(server, "backup");
 
 	if (!target)
 		return;
@@ -438,12 +438,8 @@ void lb_haproxy_backend(struct lb_node *pool, const struct lb_haproxy_use *use)
 	struct backend b = {.pool = pool, .use = use, .s = use->backend};
 	struct lb_array all = lb_haproxy_servers(b.s);
 
-	for (size_t i = 0; i < all.count; i++) {
-		struct lb_haproxy_server *server = all.at[i];
-
-		if (!use->server || !strcmp(use->server, lb_stmt_word(server->s, 1)))
-			backend_add_server(&b, server);
-	}
+	for (size_t i = 0; i < all.count; i++)
+		backend_add_server(&b, all.at[i]);
 	if (!b.servers.count)
 		return;
 	lb_shared_scale_weights(pool);

@@ -59,6 +59,11 @@ static const char *bind_kind(const struct lb_stmt *s)
 	return lb_buffer_take(&kind);
 }
 
+void lb_haproxy_bind_account_for(const struct lb_stmt *s)
+{
+	bind_kind(s);
+}
+
 static void bind_add(struct lb_array *binds, const struct lb_stmt *s)
 {
 	struct lb_array addresses =
@@ -99,7 +104,7 @@ struct lb_array lb_haproxy_binds(const struct lb_stmt *frontend)
 	if (frontend->words.count > 2)
 		bind_add(&binds, frontend);
 	lb_stmt_each (s, frontend)
-		if (lb_stmt_is(s, "bind"))
+		if (lb_stmt_is(s, "bind") && !lb_haproxy_bind_is_inner(s))
 			bind_add(&binds, s);
 	return binds;
 }
@@ -126,18 +131,20 @@ void lb_haproxy_bind_listen(struct lb_node *rule, const struct lb_haproxy_bind *
 				   "a host name now stands for its IPv4 and IPv6 addresses");
 }
 
+bool lb_haproxy_expects_header(const struct lb_stmt *s)
+{
+	return lb_stmt_is(s, "tcp-request connection expect-proxy") && s->words.count == 4;
+}
+
 void lb_haproxy_bind_options(struct lb_node *rule, const struct lb_haproxy_bind *bind)
 {
-	if (lb_stmt_search(bind->s, 2, "accept-proxy")) {
+	const struct lb_stmt *frontend = bind->s->is_block ? bind->s : bind->s->parent;
+
+	if (lb_stmt_search(bind->s, 2, "accept-proxy") ||
+	    lb_haproxy_expects_header(
+		    lb_stmt_setting(frontend, "tcp-request connection expect-proxy"))) {
 		lb_node_text(rule, "accept_proxy_protocol[]", "0.0.0.0/0");
 		lb_node_text(rule, "accept_proxy_protocol[]", "::/0");
-		if (lb_stmt_find(
-			    bind->s->parent,
-			    "tcp-request connection reject|tcp-request connection silent-drop"))
-			lb_remark_security(
-				bind->s,
-				"`tcp-request connection` now sees the address in the PROXY "
-				"header; list the proxies in `accept_proxy_protocol`");
 	}
 	if (lb_stmt_search(bind->s, 2, "ssl"))
 		lb_haproxy_bind_tls(rule, bind->s);

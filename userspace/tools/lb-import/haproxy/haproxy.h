@@ -6,7 +6,6 @@
 #ifndef LB_TOOLS_LB_IMPORT_HAPROXY_HAPROXY_H
 #define LB_TOOLS_LB_IMPORT_HAPROXY_HAPROXY_H
 
-#include "tools/lb-import/clients.h"
 #include "tools/lb-import/remarks.h"
 #include "tools/lb-import/shared.h"
 #include "tools/lb-import/source.h"
@@ -46,40 +45,6 @@ struct lb_haproxy_address {
 /* False: <word> is no address of TCP or UDP, but a unix socket or the like. */
 bool lb_haproxy_address(const struct lb_stmt *s, const char *word, struct lb_haproxy_address *ret);
 
-/* --- haproxy/condition.c ---------------------------------------------------------------------- */
-
-/* Terms that must all hold. A condition is a list of such clauses, of which one must hold. */
-struct lb_haproxy_clause {
-	bool unknown; /* it has a term that this struct cannot express */
-	bool has_clients;
-	struct lb_clients clients;
-	const char *clients_file; /* `src -f`, alone in its clause */
-	bool not_in_file;
-	bool has_names;
-	struct lb_array names, alpn;
-	bool tls, not_tls;   /* the client begins with a ClientHello, or does not */
-	bool waited;         /* WAIT_END */
-	const char *counter; /* "conn_cur" or "conn_rate" exceeds <limit> */
-	uint64_t limit;
-};
-
-/*
- * The clauses of the `if` or `unless` in <s>, for clients of <port> (0: not known). Without a
- * condition there is one clause without terms. Clauses that never hold are left out.
- */
-struct lb_array lb_haproxy_condition(const struct lb_stmt *s, uint16_t port);
-/* Whether <c> says nothing but which addresses it holds for. */
-bool lb_haproxy_clause_is_of_clients(const struct lb_haproxy_clause *c);
-
-/* --- haproxy/access.c ------------------------------------------------------------------------- */
-
-/*
- * Translates the `tcp-request` rules of <frontend>, and of <backend> unless that is NULL. Returns
- * whether they refuse clients without TLS.
- */
-bool lb_haproxy_access(struct lb_node *rule, const struct lb_stmt *frontend,
-		       const struct lb_stmt *backend, uint16_t port);
-
 /* --- haproxy/server.c ------------------------------------------------------------------------- */
 
 struct lb_haproxy_server {
@@ -109,18 +74,17 @@ void lb_haproxy_server_tls(struct lb_node *pool, const char *path, const struct 
 
 /* --- haproxy/check.c, haproxy/backend.c, haproxy/frontend.c ----------------------------------- */
 
-/* One use of a backend, by a rule or by an SNI route. */
+/* One use of a backend, by a rule or by a route. */
 struct lb_haproxy_use {
 	const struct lb_stmt *frontend, *backend;
-	const char *server; /* `use-server`: this one alone; NULL: all */
-	const char *port;   /* to which the client has connected; NULL: not known */
+	const char *port; /* to which the client has connected; NULL: not known */
 	bool is_sni_route;
-	bool is_repeated; /* another rule or SNI route has this backend too */
+	bool is_repeated; /* another rule or route has this backend too */
 };
 
 void lb_haproxy_check(struct lb_node *pool, const struct lb_haproxy_use *use,
 		      const struct lb_array *servers);
-/* Writes the backends and their settings into <pool>, a rule or an SNI route. */
+/* Writes the backends and their settings into <pool>, a rule or a route. */
 void lb_haproxy_backend(struct lb_node *pool, const struct lb_haproxy_use *use);
 /* Whether a server of <backend> adds an offset to the port that the client used. */
 bool lb_haproxy_backend_shifts_port(const struct lb_stmt *backend);
@@ -138,6 +102,12 @@ struct lb_haproxy_bind {
 
 /* The addresses of <frontend>, as struct lb_haproxy_bind. */
 struct lb_array lb_haproxy_binds(const struct lb_stmt *frontend);
+/* Reports the options of <s> that are left out. lb_haproxy_binds() does so for its result. */
+void lb_haproxy_bind_account_for(const struct lb_stmt *s);
+/* Whether <s> is a unix socket that a server of this configuration connects to. */
+bool lb_haproxy_bind_is_inner(const struct lb_stmt *s);
+/* Whether <s> is a `tcp-request` rule that makes every client send a PROXY header. */
+bool lb_haproxy_expects_header(const struct lb_stmt *s);
 void lb_haproxy_bind_listen(struct lb_node *rule, const struct lb_haproxy_bind *bind);
 void lb_haproxy_bind_options(struct lb_node *rule, const struct lb_haproxy_bind *bind);
 

@@ -7,26 +7,26 @@
 
 #include <string.h>
 
-#include "tools/lb-import/clients.h"
 #include "tools/lb-import/nginx/health_port.h"
 #include "tools/lb-import/nginx/tls.h"
+#include "tools/lb-import/routes.h"
 
 #define MAIN_HARMLESS                                                                        \
 	"user|worker_*|error_log|pid|daemon|master_process|events|load_module|env|pcre_jit|" \
 	"timer_resolution|lock_file|thread_pool|ssl_engine|working_directory|debug_points|"  \
 	"quic_bpf|ssl_object_cache_inheritable"
 #define CARRIED                                                                                 \
-	"listen|proxy_pass|upstream|server|map|set|allow|deny|access_log|resolver|limit_conn|"  \
+	"listen|proxy_pass|upstream|server|map|geo|set|server_name|allow|deny|access_log|"      \
+	"resolver|limit_conn|"                                                                  \
 	"limit_conn_zone|limit_conn_dry_run|set_real_ip_from|proxy_bind|proxy_connect_timeout|" \
 	"proxy_timeout|"                                                                        \
 	"proxy_next_upstream*|proxy_protocol|proxy_protocol_timeout|proxy_responses|"           \
 	"proxy_requests|proxy_half_close|proxy_socket_keepalive|proxy_upload_rate|"             \
 	"proxy_download_rate|preread_timeout|ssl_preread|" LB_NGINX_TLS_DIRECTIVES
-/* `server_name` matters only among servers at one address, and verify.c reports those. */
 #define HARMLESS                                                                                 \
 	"log_format|error_log|open_log_file_cache|tcp_nodelay|proxy_buffer_size|status_zone|"    \
 	"preread_buffer_size|resolver_timeout|limit_conn_log_level|map_hash_*|variables_hash_*|" \
-	"server_name*|geo|split_clients|proxy_upstream_buffer|proxy_downstream_buffer"
+	"server_names_hash_*|split_clients|proxy_upstream_buffer|proxy_downstream_buffer"
 /* These belong to other modules, and only count or define what another directive would use. */
 #define MODULES_HARMLESS                                                                       \
 	"accounting*|server_traffic_status*|js_import|js_include|js_path|js_set|js_var|lua_*|" \
@@ -316,6 +316,11 @@ static unsigned int nginx_kind_of(const struct lb_stmt *listen)
 	       (lb_stmt_search(listen, 2, "proxy_protocol") ? 2 : 0);
 }
 
+static bool nginx_is_listener(const struct lb_stmt *s)
+{
+	return lb_stmt_is(s, "listen") && !lb_nginx_listen_is_inner(s);
+}
+
 static const char *nginx_name_of(const struct lb_stmt *server, const struct lb_stmt *listen)
 {
 	const char *target = lb_nginx_value(server, "proxy_pass"), *port = lb_stmt_word(listen, 1);
@@ -337,13 +342,11 @@ static void nginx_rule(const struct lb_stmt *server, const struct lb_stmt *liste
 	if (udp)
 		lb_node_word(rule, "protocol", "udp");
 	lb_stmt_each (s, server)
-		if (lb_stmt_is(s, "listen") && nginx_kind_of(s) == nginx_kind_of(listen))
+		if (nginx_is_listener(s) && nginx_kind_of(s) == nginx_kind_of(listen))
 			nginx_listen(rule, s);
-	if (lb_stmt_word(pass, 1)[0] == '$')
-		lb_nginx_map(rule, server, pass);
-	else if (pass)
-		lb_nginx_upstream(rule, server, pass, lb_stmt_word(pass, 1));
-	if (!lb_node_get(rule, "backends") && !lb_node_get(rule, "sni")) {
+	if (pass || lb_stmt_find(server, "server_name|ssl_preread"))
+		lb_nginx_routing(rule, listen);
+	if (!lb_routes_have(rule, "backends") && !(pass && lb_node_get(rule, "routes"))) {
 		lb_remark_outage(server,
 				 "this server is left out: no client of it reaches a backend");
 		lb_node_move(rule, NULL);
@@ -366,6 +369,23 @@ static void nginx_rule(const struct lb_stmt *server, const struct lb_stmt *liste
 	nginx_log(server);
 }
 
+static void nginx_rules(const struct lb_stmt *server)
+{
+	struct lb_array parts = lb_nginx_rule_servers(server);
+
+	for (size_t i = 0; i < parts.count; i++) {
+		const struct lb_stmt *part = parts.at[i];
+		unsigned int done = 0;
+
+		lb_stmt_each (s, part) {
+			if (!nginx_is_listener(s) || (done & 1u << nginx_kind_of(s)))
+				continue;
+			done |= 1u << nginx_kind_of(s);
+			nginx_rule(part, s);
+		}
+	}
+}
+
 static void nginx_account_for(const struct lb_stmt *block)
 {
 	lb_stmt_each (s, block) {
@@ -382,17 +402,10 @@ static void nginx_stream(const struct lb_stmt *stream)
 {
 	lb_nginx_respell(stream);
 	lb_stmt_each (server, stream) {
-		unsigned int done = 0;
-
 		if (!lb_stmt_is(server, "server") || lb_nginx_greeting(server))
 			continue;
-		lb_stmt_each (s, server) {
-			if (!lb_stmt_is(s, "listen") || (done & 1u << nginx_kind_of(s)))
-				continue;
-			done |= 1u << nginx_kind_of(s);
-			nginx_rule(server, s);
-		}
-		if (!done)
+		nginx_rules(server);
+		if (!lb_stmt_find(server, "listen"))
 			lb_remark_outage(server, "this server is left out: it has no `listen`");
 		nginx_account_for(server);
 		server->job->rule = NULL;

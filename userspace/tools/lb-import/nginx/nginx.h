@@ -27,13 +27,20 @@ const char *lb_nginx_parameter(const struct lb_stmt *s, const char *prefix);
 /* Sets <path> to the file that <s> names, unless <s> is NULL. */
 void lb_nginx_set_file(struct lb_node *map, const char *path, const struct lb_stmt *s);
 
-/* --- nginx/upstream.c, nginx/map.c, nginx/tls.c ----------------------------------------------- */
+/* --- nginx/upstream.c, nginx/routing.c, nginx/tls.c ------------------------------------------- */
 
 /* Writes the backends of <target>, an upstream or an address in <s>, for the block <server>. */
 void lb_nginx_upstream(struct lb_node *pool, const struct lb_stmt *server, const struct lb_stmt *s,
 		       const char *target);
-/* Writes the backends or SNI routes of <s>, a `proxy_pass` with a variable. */
-void lb_nginx_map(struct lb_node *rule, const struct lb_stmt *server, const struct lb_stmt *s);
+/* Writes the backends or routes for the clients of <listen>, whose server has a `proxy_pass`. */
+void lb_nginx_routing(struct lb_node *rule, const struct lb_stmt *listen);
+/*
+ * The blocks that become rules for <server>: usually itself; a copy for each port where its target
+ * depends on that; none where `server_name` makes it a route of another server.
+ */
+struct lb_array lb_nginx_rule_servers(const struct lb_stmt *server);
+/* Whether <listen> is a unix socket that another server passes its clients to. */
+bool lb_nginx_listen_is_inner(const struct lb_stmt *listen);
 /* nginx/timeouts.c: the limits for connects and half-closed connections, and keepalive. */
 void lb_nginx_tcp_timeouts(struct lb_node *rule, const struct lb_stmt *server,
 			   const struct lb_stmt *listen);
