@@ -19,9 +19,13 @@
 #include "tls/expiry.h"
 #include "tls/staple.h"
 
+/* A client that lists more groups is taken to have every curve. */
+#define GROUPS_MAX 64
+
 struct lb_tls_certificate {
 	SSL_CTX *holder; /* of the certificate, its chain and its key; it makes no connection */
 	int key_type;    /* such as EVP_PKEY_RSA */
+	int curve;       /* of an ECDSA key, or NID_undef */
 	struct lb_tls_staple *staple; /* NULL: there is no OCSP response */
 };
 
@@ -32,14 +36,41 @@ static X509 *certificates_x509(const struct lb_tls_certificate *one)
 
 /* --- in a handshake: any worker --------------------------------------------------------------- */
 
-static bool certificates_has_signature_for(SSL *ssl, int key_type)
+/* In TLS 1.3, each algorithm of ECDSA is for one curve (RFC 8446, 4.2.3). */
+static bool certificates_hash_fits(int curve, int hash)
 {
-	int type = NID_undef, i;
+	return (curve != NID_X9_62_prime256v1 || hash == NID_sha256) &&
+	       (curve != NID_secp384r1 || hash == NID_sha384) &&
+	       (curve != NID_secp521r1 || hash == NID_sha512);
+}
 
-	for (i = 0; SSL_get_shared_sigalgs(ssl, i, &type, NULL, NULL, NULL, NULL); i++)
-		if (type == key_type || (type == EVP_PKEY_RSA_PSS && key_type == EVP_PKEY_RSA))
+static bool certificates_has_signature_for(SSL *ssl, const struct lb_tls_certificate *one)
+{
+	int type = NID_undef, hash = NID_undef, i;
+
+	for (i = 0; SSL_get_shared_sigalgs(ssl, i, &type, &hash, NULL, NULL, NULL); i++) {
+		if (SSL_version(ssl) >= TLS1_3_VERSION && !certificates_hash_fits(one->curve, hash))
+			continue;
+		if (type == one->key_type ||
+		    (type == EVP_PKEY_RSA_PSS && one->key_type == EVP_PKEY_RSA))
 			return true;
+	}
 	return !i; /* before TLS 1.2, a client names no algorithms */
+}
+
+/* Before TLS 1.3, a client's groups also limit the curve of the key (RFC 8422, 5.1). */
+static bool certificates_has_group_for(SSL *ssl, int curve)
+{
+	int groups[GROUPS_MAX], count = (int)SSL_get1_groups(ssl, NULL);
+
+	if (curve == NID_undef || SSL_version(ssl) >= TLS1_3_VERSION || !count ||
+	    count > GROUPS_MAX)
+		return true;
+	(void)SSL_get1_groups(ssl, groups);
+	for (int i = 0; i < count; i++)
+		if (groups[i] == curve)
+			return true;
+	return false;
 }
 
 /* Before TLS 1.3, each cipher needs a certain type of key. EdDSA uses those of ECDSA. */
@@ -62,12 +93,17 @@ static bool certificates_has_cipher_for(SSL *ssl, int key_type)
 	return false;
 }
 
-static bool certificates_suit(struct lb_tls_found found, SSL *ssl)
+static bool certificates_suit(const struct lb_tls_certificates *c, struct lb_tls_found found,
+			      SSL *ssl)
 {
-	for (size_t i = 0; i < found.count; i++)
-		if (certificates_has_signature_for(ssl, found.first[i].key_type) &&
-		    certificates_has_cipher_for(ssl, found.first[i].key_type))
+	for (size_t i = 0; i < found.count; i++) {
+		const struct lb_tls_certificate *one = &c->all[found.first[i].certificate];
+
+		if (certificates_has_signature_for(ssl, one) &&
+		    certificates_has_group_for(ssl, one->curve) &&
+		    certificates_has_cipher_for(ssl, one->key_type))
 			return true;
+	}
 	return false;
 }
 
@@ -78,7 +114,7 @@ static struct lb_tls_found certificates_for_name(const struct lb_tls_certificate
 	struct lb_tls_found exact = lb_tls_names_exact(&c->names, name ?: "");
 	struct lb_tls_found wildcard = lb_tls_names_wildcard(&c->names, name ?: "");
 
-	if (exact.count && (!wildcard.count || !ssl || certificates_suit(exact, ssl)))
+	if (exact.count && (!wildcard.count || !ssl || certificates_suit(c, exact, ssl)))
 		return exact;
 	return wildcard.count || c->is_strict ? wildcard : lb_tls_names_default(&c->names);
 }
@@ -256,6 +292,15 @@ static int certificates_add_staple(const struct loading *l, struct lb_tls_certif
 				    l->problem->item, path);
 }
 
+static int certificates_curve_of(const EVP_PKEY *key)
+{
+	char name[64];
+
+	return EVP_PKEY_is_a(key, "EC") && EVP_PKEY_get_group_name(key, name, sizeof(name), NULL)
+		       ? OBJ_txt2nid(name)
+		       : NID_undef;
+}
+
 static int certificates_load_one(void *arg, const struct lb_certificate_config *of)
 {
 	const struct lb_tls_identity files = {"cert", of->cert, "key", of->key};
@@ -280,6 +325,7 @@ static int certificates_load_one(void *arg, const struct lb_certificate_config *
 	if (err)
 		return err;
 	one->key_type = EVP_PKEY_get_base_id(SSL_CTX_get0_privatekey(one->holder));
+	one->curve = certificates_curve_of(SSL_CTX_get0_privatekey(one->holder));
 	certificates_keep_earlier(&c->expiry,
 				  lb_expiry_seconds(X509_get0_notAfter(certificates_x509(one))));
 	return certificates_add_names(c, c->count - 1, of, l->problem);

@@ -39,6 +39,7 @@ class Pair:
 
 def new_key(path, kind="ec"):
     options = {"ec": ["EC", "-pkeyopt", "ec_paramgen_curve:P-256"],
+               "p521": ["EC", "-pkeyopt", "ec_paramgen_curve:P-521"],
                "rsa": ["RSA", "-pkeyopt", "rsa_keygen_bits:2048"], "ed25519": ["ED25519"]}[kind]
     run("openssl", "genpkey", "-algorithm", *options, "-out", path, seconds=120)
     return path

@@ -43,6 +43,18 @@ def test_each_kind_of_client_gets_a_certificate_that_it_can_use(net, start, echo
 
 
 @pytest.mark.parametrize("version", VERSIONS)
+def test_a_client_without_the_curve_of_a_certificate_gets_the_wildcard(net, start, echo, ca,
+                                                                       issued, version):
+    """Some browsers have ECDSA, but not P-521."""
+    own = ca.issue("own.app.example", cn="own p521", kind="p521")
+    d = start({**issued["wild rsa"].config(), "certificates": [own.config()]})
+    narrow = "-groups X25519:P-256 -sigalgs ecdsa_secp256r1_sha256:rsa_pss_rsae_sha256"
+    got = [shake(net, AT, f"{version} {options}", "own.app.example") for options in ("", narrow)]
+    assert [one and one["subject"] for one in got] == ["own p521", "wild rsa"]
+    d.stop()
+
+
+@pytest.mark.parametrize("version", VERSIONS)
 def test_each_certificate_of_a_name_has_its_own_ocsp_response(net, start, echo, ca, issued,
                                                               version):
     both = [issued["wild ec"], issued["wild rsa"]]
