@@ -33,6 +33,8 @@
 
 /* Lifetime of a ticket in seconds. Its key does not expire earlier. */
 #define SESSION_S 7200
+/* Of `verify_depth`, and of OpenSSL. */
+#define DEPTH_DEFAULT 100
 
 struct lb_tls {
 	uint32_t holders; /* number of references; atomic */
@@ -170,13 +172,17 @@ static int tls_digest_context(struct lb_tls *tls, const struct lb_rule_config *r
 		int auth;
 		uint32_t depth;
 	} asked;
+	/* Older releases know no depth. Without it, their nodes and this one share tickets. */
+	size_t size = rule->tls.policy.verify_depth == DEPTH_DEFAULT
+			      ? offsetof(__typeof__(asked), depth)
+			      : sizeof(asked);
 
 	memset(&asked, 0, sizeof(asked));
 	asked.auth = (int)rule->tls.client_auth;
 	asked.depth = rule->tls.policy.verify_depth;
 	if (lb_tls_context_digest(files, LB_ARRAY_SIZE(files), asked.files) ||
 	    EVP_Digest(rule->name, strlen(rule->name), asked.name, NULL, EVP_sha256(), NULL) != 1 ||
-	    EVP_Digest(&asked, sizeof(asked), tls->context, NULL, EVP_sha256(), NULL) != 1)
+	    EVP_Digest(&asked, size, tls->context, NULL, EVP_sha256(), NULL) != 1)
 		return -ENOMEM;
 	return 0;
 }
