@@ -240,6 +240,22 @@ def test_no_resumed_session_gets_around_a_client_ca(net, daemon, backends, ca, p
         assert visit(member, "a.example", visit(member, "a.example")[2])[:2] == ("A", True)
 
 
+def test_a_route_by_address_binds_the_sessions_of_slow_clients_too(net, daemon, backends, pair):
+    context = tls.client_context(verify=False)
+    with daemon(config(tls=pair.config(), routes=[to("A", clients=[CLIENT_ADDR[4]])])) as d:
+        def visit(name, session=None):
+            before = d.metric("l4lb_connections_total", rule="r")
+            with open_plain(net) as raw:
+                wait_until(lambda: d.metric("l4lb_connections_total", rule="r") > before, 5,
+                           "it is accepted before its ClientHello comes")
+                with context.wrap_socket(raw, server_hostname=name, session=session) as c:
+                    assert greeting(c) == "A"
+                    return c.session_reused, c.session
+
+        session = visit("a.example")[1]
+        assert [visit(f"{site}.example", session)[0] for site in "ab"] == [True, False]
+
+
 def greeting_after_two_hellos(c, first, second):
     """A TLS client that asks for <second> after a HelloRetryRequest, which Python's cannot do."""
     openssl, pointer = ctypes.CDLL("libssl.so.3"), ctypes.c_void_p

@@ -185,7 +185,6 @@ static bool route_peek(struct lb_session *s, struct look *l, bool ended)
 /* Keeps the client's name, for the access log and for the handshake. False: there is no memory. */
 static bool route_note_name(struct lb_session *s, const struct lb_greeting *g, bool terminates)
 {
-	s->name_is_fixed = terminates && !g->may_be_hello;
 	if (!g->hello || !*g->hello->name || !(terminates || s->env->account.log_line))
 		return true;
 	s->sni = strdup(g->hello->name);
@@ -274,6 +273,9 @@ static enum lb_step route_by_order(struct lb_session *s, const struct lb_router 
 
 	if (routing == LB_ROUTING_NEEDS_HELLO || routing == LB_ROUTING_NEEDS_BYTES)
 		return route_wait(s, l, routing);
+	/* The handshake is bound to the name, also if the route does not ask for one. */
+	if (routing == LB_ROUTING_FOUND && route->tls && l->g.may_be_hello)
+		return route_wait(s, l, LB_ROUTING_NEEDS_HELLO);
 	if (late && l->err == -EAGAIN && routing != LB_ROUTING_REFUSED && (!route || route->tls))
 		return route_waits_on(s, router, route)
 			       ? LB_STEP_WAIT

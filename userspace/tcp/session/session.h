@@ -90,7 +90,6 @@ struct lb_session {
 	bool passed;           /* the admit stage has let it pass */
 	bool routed;           /* the rule had routes when the session began */
 	bool routes_decrypted; /* its route is selected after the TLS handshake */
-	bool name_is_fixed; /* the route was selected for <sni>, so the handshake must be for it */
 	bool rechecked;
 	bool stalled; /* already counted against its backend as stalled */
 	bool carrying;

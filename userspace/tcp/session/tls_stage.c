@@ -166,7 +166,7 @@ static bool tls_has_routed_name(const struct lb_session *s)
 	const char *name =
 		SSL_get_servername(s->pair.leg[LB_LEG_CLIENT].tls.ssl, TLSEXT_NAMETYPE_host_name);
 
-	if (!s->name_is_fixed || (!name && !s->sni))
+	if (!s->routed || (!name && !s->sni))
 		return true;
 	return name && s->sni && lb_tls_name_length(name) == strlen(s->sni) &&
 	       !strncasecmp(name, s->sni, strlen(s->sni));
@@ -220,7 +220,7 @@ enum lb_step lb_tls_in_enter(struct lb_session *s)
 	}
 	leg->tls.ssl = lb_tls_accept(s->tls, leg->watch.fd);
 	if (!leg->tls.ssl ||
-	    (s->name_is_fixed && lb_tls_bind_to_name(s->tls, leg->tls.ssl, s->sni ? s->sni : ""))) {
+	    (s->routed && lb_tls_bind_to_name(s->tls, leg->tls.ssl, s->sni ? s->sni : ""))) {
 		s->reason = LB_REASON_FULL;
 		return LB_STEP_CLOSE;
 	}
