@@ -359,6 +359,12 @@ int lb_tls_bind_to_name(const struct lb_tls *tls, SSL *ssl, const char *name)
 	return 0;
 }
 
+bool lb_tls_asks_no_more(const struct lb_tls *tls, const struct lb_tls *than)
+{
+	return SSL_CTX_get_verify_mode(tls->ctx) == SSL_VERIFY_NONE ||
+	       !memcmp(tls->context, than->context, sizeof(tls->context));
+}
+
 int lb_tls_give_ticket(SSL *ssl)
 {
 	struct lb_tls *tls = SSL_is_server(ssl) ? SSL_get_ex_data(ssl, owing_index) : NULL;

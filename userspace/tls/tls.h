@@ -44,6 +44,8 @@ SSL *lb_tls_accept(struct lb_tls *tls, int fd);
  * the same server <name> (RFC 6066, 3). Returns 0 or -ENOMEM.
  */
 int lb_tls_bind_to_name(const struct lb_tls *tls, SSL *ssl, const char *name);
+/* Whether <tls> is known to accept every client whose certificate, or none, <than> accepts. */
+bool lb_tls_asks_no_more(const struct lb_tls *tls, const struct lb_tls *than);
 /*
  * Sends the client its session ticket, unless it already has one. To be called after the handshake,
  * before anything is written. Returns 1 when done. Otherwise returns what SSL_do_handshake() did:

@@ -314,6 +314,25 @@ def test_routes_see_the_decrypted_first_bytes(net, daemon, backends, ca, pair, v
         assert where_tls(net, context, "a.example") == "B"
 
 
+def test_a_reload_gets_no_waiting_client_around_a_client_ca(net, daemon, backends, ca, pair):
+    keys = {"timeouts": {"inspect_ms": 60000}}
+    asks, ssh = {"client_ca": str(ca.cert)}, to("A", first_bytes=["SSH-"])
+    apart = [ssh, to("B", names=["b.example"], tls=asks)]
+    context = tls.client_context(ca.cert)
+    with daemon(config(tls=pair.config(), routes=apart, **keys)) as d, \
+            tls.connect(net, AT, context, "a.example") as first, \
+            tls.connect(net, AT, context, "b.example") as second:
+        wait_until(lambda: d.metric("l4lb_tls_handshakes_total", result="full") == 2, 5,
+                   "both wait after their handshakes")
+        reload(d, config(tls=ca.issue("a.example").config(), routes=apart, **keys))
+        first.sendall(b"SSH-")
+        assert greeting(first, b"SSH-") == "A"
+        reload(d, config(tls={**pair.config(), **asks}, **keys,
+                         routes=[ssh, to("B", names=["b.example"])]))
+        second.sendall(b"GET /")
+        assert greeting(second, b"GET /") == "-"
+
+
 def test_a_slow_hello_is_not_taken_for_one_without_a_name(net, daemon, backends, ca, pair):
     timeouts = {"inspect_ms": 1, "handshake_ms": 60000}
     with daemon(config(tls=pair.config(), routes=[to("A", names=["a.example"])],

@@ -29,6 +29,7 @@
 #include "tcp/session/terms.h"
 #include "tcp/sockets/keepalive.h"
 #include "tcp/sockets/tls_relay.h"
+#include "tls/tls.h"
 
 _Static_assert(LB_CLIENT_HELLO_WIRE_MAX <= LB_SCRATCH_BYTES, "a hello is read in one piece");
 
@@ -340,9 +341,22 @@ static void route_recall_hello(const struct lb_session *s, struct lb_client_hell
 		memcpy(alpn + 1, agreed, len);
 }
 
+/*
+ * Whether the client's handshake is good enough for <tls>, which a reload may have brought since.
+ * Lets go of the context of that handshake.
+ */
+static bool route_keeps_handshake(struct lb_session *s, const struct lb_tls *tls)
+{
+	bool keeps = tls && lb_tls_asks_no_more(tls, s->tls);
+
+	lb_tls_free(&s->tls);
+	return keeps;
+}
+
 /* What is read here stays in the pair, whose carrier sends it first. */
 static enum lb_step route_look_decrypted(struct lb_session *s, bool late)
 {
+	static const char outdated[] = "a reload has changed tls since its handshake";
 	const struct lb_router *router = route_router_of(s);
 	const struct lb_direction *dir = &s->pair.dir[LB_LEG_CLIENT];
 	int more = lb_tls_relay_read_ahead(&s->pair, LB_GREETING_BYTES);
@@ -359,14 +373,16 @@ static enum lb_step route_look_decrypted(struct lb_session *s, bool late)
 
 	if (more < 0)
 		return route_end(s, LB_REASON_FULL, NULL);
-	if (!router && !s->rule->config->tls.enabled)
-		return route_end(s, LB_REASON_UNKNOWN_NAME, NULL);
+	if (!router && !route_keeps_handshake(s, __atomic_load_n(&s->rule->tls, __ATOMIC_ACQUIRE)))
+		return route_end(s, LB_REASON_TLS_FAILED, outdated);
 	if (!router)
 		return route_take_rule(s);
 	route_recall_hello(s, &hello, alpn);
 	routing = lb_router_find(router, &g, &route);
 	if (routing == LB_ROUTING_NEEDS_BYTES || routing == LB_ROUTING_NEEDS_HELLO)
 		return LB_STEP_WAIT;
+	if (routing == LB_ROUTING_FOUND && !route_keeps_handshake(s, route->tls))
+		return route_end(s, LB_REASON_TLS_FAILED, outdated);
 	route_stop_waiting(s);
 	return route_take(s, routing, route);
 }

@@ -69,7 +69,7 @@ struct lb_session {
 	uint64_t connected_ns;     /* 0: never */
 	uint64_t counted_bytes[2]; /* bytes already in the counters */
 	struct lb_bandwidth_share *bandwidth; /* NULL: no limit */
-	struct lb_tls *tls;                   /* held until the handshake with the client is over */
+	struct lb_tls *tls;                   /* held until the client has its handshake and route */
 	struct lb_backend_tls *backend_tls;   /* held until the session ends */
 	struct lb_list handshake; /* in env->handshakes while its handshake has to wait */
 	struct lb_list recheck;   /* in env->recheck until the limit is checked again */

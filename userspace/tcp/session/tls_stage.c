@@ -187,9 +187,10 @@ static enum lb_step tls_in_step(struct lb_session *s, bool again)
 		tls_note_shaken(s, LB_LEG_CLIENT);
 		/*
 		 * The handshake is over, and s->tls with it: a long flow must not keep old
-		 * certificates in memory.
+		 * certificates in memory. A route that is still to be selected has to know it.
 		 */
-		lb_tls_free(&s->tls);
+		if (!s->routes_decrypted)
+			lb_tls_free(&s->tls);
 		return LB_STEP_NEXT;
 	case FAILED:
 		(void)lb_session_client_left(s, s->pair.error == ECONNRESET
