@@ -366,16 +366,25 @@ static SSL *backend_tls_open(struct lb_backend_tls *tls, int fd, const struct lb
 	return ssl;
 }
 
+const char *lb_backend_tls_clients_name(const struct lb_backend_tls *tls, const SSL *client)
+{
+	const char *asked = client ? SSL_get_servername(client, TLSEXT_NAMETYPE_host_name) : NULL;
+
+	/* To OpenSSL, an empty name means any name, and ".parent" any name below that. */
+	if (tls->send_name != LB_SEND_NAME_CLIENT || !asked || !*asked || *asked == '.')
+		return NULL;
+	return asked;
+}
+
 SSL *lb_backend_tls_open(struct lb_backend_tls *tls, int fd, const struct lb_backend_config *b,
 			 const struct lb_addr *addr, const SSL *client)
 {
 	unsigned char offer[OFFER_BYTES];
 	size_t size = backend_tls_agreed_on(tls->passes_alpn ? client : NULL, offer);
 	struct server_name name = backend_tls_own_name(tls, backend_tls_name_of(tls, b));
-	const char *asked = client ? SSL_get_servername(client, TLSEXT_NAMETYPE_host_name) : NULL;
+	const char *asked = lb_backend_tls_clients_name(tls, client);
 
-	/* To OpenSSL, an empty name means any name, and ".parent" any name below that. */
-	if (tls->send_name == LB_SEND_NAME_CLIENT && asked && *asked && *asked != '.')
+	if (asked)
 		name = (struct server_name){asked, .is_sent = true, .is_verified = true};
 	return backend_tls_open(tls, fd, addr, name, offer, size);
 }

@@ -46,6 +46,8 @@ bool lb_backend_tls_has_same_files(const struct lb_backend_tls_config *config);
 /* When each of the files expires, but not the system's authorities. */
 const struct lb_expiries *lb_backend_tls_expiries(const struct lb_backend_tls *tls);
 
+/* The name of <client> (NULL: none) that its backend is asked for. NULL: there is none. */
+const char *lb_backend_tls_clients_name(const struct lb_backend_tls *tls, const SSL *client);
 /*
  * Makes a TLS connection over <fd>, which is connected to <b> at <addr> and stays the caller's. The
  * server name is that of the rule, else the backend's `tls_name`, else its host. `send_name` and

@@ -217,6 +217,18 @@ def test_a_backend_is_sent_the_name_and_protocols_that_the_keys_say(net, start, 
     d.stop()
 
 
+def test_a_name_of_the_clients_choice_does_not_count_against_a_backend(net, start, serve, ca, pair):
+    serve(telling(pair))
+    d = start(backend_tls={"ca": str(ca.cert), "send_name": "client"}, retries=0,
+              passive_health={"failures": 1, "max_ejected_percent": 100})
+    # Without a name, the certificate must be for the backend's address: that is its own fault.
+    for count, name in enumerate(["wrong.example", None]):
+        refused(net, tls.client_context(verify=False), name=name)
+        assert d.wait_flows(count + 1)[-1]["reason"] == "backend_tls_failed"
+        assert d.metric("l4lb_backend_connect_failures_total") == count
+    d.stop()
+
+
 def test_a_certificate_with_any_name_still_needs_a_trusted_authority(net, start, serve, ca, folder):
     serve(telling(Authority(folder).issue("app.example")))
     d = start(backend_tls={"ca": str(ca.cert), "verify_name": False})

@@ -108,7 +108,7 @@ static bool connect_moves_sticky(const struct lb_session *s)
 
 /*
  * Gives up the session's backend and closes the connection to it. <own_fault>: the failure is due
- * to this host, so it is not counted against the backend.
+ * to this host or to the client, so it is not counted against the backend.
  */
 static void connect_backend_drop(struct lb_session *s, bool own_fault)
 {
@@ -443,7 +443,8 @@ enum lb_step lb_connect_retry(struct lb_session *s)
 	lb_timer_stop(s->env->carrier.loop, &s->timer);
 	s->connected_ns = 0;
 	connect_note_failure(s, LB_TRY_TLS, 0, s->pair.detail);
-	connect_backend_drop(s, false);
+	connect_backend_drop(s, s->name_refused);
+	s->name_refused = false;
 	return connect_try_next(s);
 }
 

@@ -69,10 +69,10 @@ struct lb_session {
 	uint64_t connected_ns;     /* 0: never */
 	uint64_t counted_bytes[2]; /* bytes already in the counters */
 	struct lb_bandwidth_share *bandwidth; /* NULL: no limit */
-	struct lb_tls *tls;                   /* held until the client has its handshake and route */
-	struct lb_backend_tls *backend_tls;   /* held until the session ends */
-	struct lb_list handshake; /* in env->handshakes while its handshake has to wait */
-	struct lb_list recheck;   /* in env->recheck until the limit is checked again */
+	struct lb_tls *tls;                 /* held until the client has its handshake and route */
+	struct lb_backend_tls *backend_tls; /* held until the session ends */
+	struct lb_list handshake;           /* in env->handshakes while its handshake has to wait */
+	struct lb_list recheck;             /* in env->recheck until the limit is checked again */
 	/*
 	 * The session's slots in the connection limits, lent to the flow table while the flow is
 	 * being grafted.
@@ -90,6 +90,7 @@ struct lb_session {
 	bool passed;           /* the admit stage has let it pass */
 	bool routed;           /* the rule had routes when the session began */
 	bool routes_decrypted; /* its route is selected after the TLS handshake */
+	bool name_refused;     /* the last handshake with a backend failed for the client's name */
 	bool rechecked;
 	bool stalled; /* already counted against its backend as stalled */
 	bool carrying;

@@ -278,6 +278,9 @@ static enum lb_step tls_out_step(struct lb_session *s, bool again)
 		s->pair.error = 0;
 		return LB_STEP_NEXT;
 	case FAILED:
+		/* Servers refuse a name in many ways: an alert, another certificate, or a close. */
+		s->name_refused = lb_backend_tls_clients_name(s->backend_tls,
+							      s->pair.leg[LB_LEG_CLIENT].tls.ssl);
 		return tls_out_failed(s);
 	case QUEUED:
 		/* The timer measures the backend, but now the backend waits for this daemon. */
