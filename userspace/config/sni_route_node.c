@@ -20,7 +20,8 @@ static const char *const rivals[][2] = {
 
 /*
  * Keys of `tls` and `backend_tls` that a route's own certificate displaces, because they belong to
- * the certificates of the rule.
+ * the certificates of the rule. A route with its own authorities requires a client certificate,
+ * unless it says otherwise itself.
  */
 static const char *const displaced[][2] = {
 	{"cert", "key"},
@@ -30,6 +31,7 @@ static const char *const displaced[][2] = {
 	{"certificates", "key"},
 	{"certificates", "ocsp"},
 	{"client_cert", "client_key"},
+	{"client_ca", "client_auth"},
 };
 
 /* Keys of a rule that are not part of its routes. */

@@ -240,6 +240,15 @@ def test_no_resumed_session_gets_around_a_client_ca(net, daemon, backends, ca, p
         assert visit(member, "a.example", visit(member, "a.example")[2])[:2] == ("A", True)
 
 
+def test_a_routes_own_client_ca_is_required_whatever_its_rule_says(net, daemon, backends, ca, pair):
+    asks = {"client_ca": str(ca.cert)}
+    routes = [to("A", names=["a.example"], tls=asks),
+              to("B", names=["b.example"], tls={**asks, "client_auth": "optional"})]
+    with daemon(config(tls={**pair.config(), **asks, "client_auth": "optional"}, sni=routes)):
+        context = tls.client_context(ca.cert)
+        assert [where_tls(net, context, f"{site}.example") for site in "abc"] == list("-BD")
+
+
 def test_a_route_by_address_binds_the_sessions_of_slow_clients_too(net, daemon, backends, pair):
     context = tls.client_context(verify=False)
     with daemon(config(tls=pair.config(), routes=[to("A", clients=[CLIENT_ADDR[4]])])) as d:
