@@ -78,8 +78,9 @@ static bool defaults_holds(const struct merger *m, const struct lb_schema_key *k
 	return !lb_schema_is_foreign(key, m->udp);
 }
 
-/* Whether the rule's mapping <own> leaves no room for an inherited <key>. */
-static bool defaults_is_displaced(const struct lb_schema_key *key, const struct lb_yaml_node *own)
+/* Whether the rule's mapping <own> leaves no room for an inherited <key> with <value>. */
+static bool defaults_is_displaced(const struct lb_schema_key *key, const struct lb_yaml_node *value,
+				  const struct lb_yaml_node *own)
 {
 	for (size_t i = 0; i < LB_ARRAY_SIZE(rivals); i++)
 		for (size_t which = 0; which < 2; which++)
@@ -88,6 +89,10 @@ static bool defaults_is_displaced(const struct lb_schema_key *key, const struct 
 				return true;
 	/* An OCSP response is about one certificate. */
 	if (!strcmp(key->name, "ocsp") && lb_yaml_get(own, "cert"))
+		return true;
+	/* A rule that names its own authorities must not lose them silently. */
+	if (!strcmp(key->name, "client_auth") && defaults_means(key, value, "none") &&
+	    lb_yaml_get(own, "client_ca"))
 		return true;
 	return lb_yaml_get(own, key->name) || (key->old_name && lb_yaml_get(own, key->old_name)) ||
 	       (key->implied && own && own->count);
@@ -119,7 +124,8 @@ static struct lb_yaml_node *defaults_merge(struct merger *m, const struct lb_sch
 		const struct lb_schema_key *key = lb_schema_find(block, shared->keys[i]->text);
 		struct lb_yaml_node *value = shared->items[i];
 
-		if (!key || !defaults_holds(m, key, value) || defaults_is_displaced(key, own))
+		if (!key || !defaults_holds(m, key, value) ||
+		    defaults_is_displaced(key, value, own))
 			continue;
 		if (defaults_can_merge(key, value)) {
 			value = defaults_merge(m, key->block, NULL, value);

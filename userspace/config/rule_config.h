@@ -80,6 +80,7 @@ enum lb_ktls_use {
 enum lb_client_auth {
 	LB_CLIENT_AUTH_REQUIRED = 0,
 	LB_CLIENT_AUTH_OPTIONAL,
+	LB_CLIENT_AUTH_NONE, /* it is not asked for one */
 };
 
 enum lb_health_check_protocol {

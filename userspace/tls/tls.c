@@ -202,13 +202,18 @@ static void tls_set_tickets(SSL_CTX *ctx, const struct lb_tls_config *config)
 		SSL_CTX_set_options(ctx, SSL_OP_NO_TICKET);
 }
 
+static bool tls_asks_clients(const struct lb_tls_config *config)
+{
+	return config->client_ca && config->client_auth != LB_CLIENT_AUTH_NONE;
+}
+
 static int tls_set_clients(SSL_CTX *ctx, const struct lb_tls_config *config,
 			   struct lb_tls_problem *problem)
 {
 	STACK_OF(X509_NAME) * names;
 	int err;
 
-	if (!config->client_ca)
+	if (!tls_asks_clients(config))
 		return 0;
 	err = lb_tls_context_trust(ctx, "client_ca", config->client_ca, "client_crl",
 				   config->client_crl, problem);
@@ -299,7 +304,7 @@ int lb_tls_new(struct lb_tls **ret, const struct lb_rule_config *rule, const str
 		lb_tls_context_complain(problem, "session_tickets", "no random keys");
 	if (!err)
 		err = tls_make_context(tls, &rule->tls, problem);
-	if (!err)
+	if (!err && tls_asks_clients(&rule->tls))
 		err = lb_expiry_add_trust(&tls->expiries, tls->ctx, LB_EXPIRY_CLIENTS,
 					  rule->tls.client_ca, rule->tls.client_crl);
 	if (err)

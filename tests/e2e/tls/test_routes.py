@@ -249,6 +249,19 @@ def test_a_routes_own_client_ca_is_required_whatever_its_rule_says(net, daemon, 
         assert [where_tls(net, context, f"{site}.example") for site in "abc"] == list("-BD")
 
 
+def test_client_auth_none_asks_for_no_certificate(net, daemon, backends, ca, pair):
+    asks, none = {"client_ca": str(ca.cert)}, {"client_auth": "none"}
+    anybody = tls.client_context(ca.cert)
+    member = tls.client_context(ca.cert, cert=ca.issue("member", usage="clientAuth"))
+    routes = [to("A", names=["a.example"], tls=none), to("B", names=["b.example"])]
+    with daemon(config(tls={**pair.config(), **asks}, sni=routes)) as d:
+        assert [where_tls(net, member, f"{site}.example") for site in "ab"] == list("AB")
+        assert {f["rule"] for f in d.wait_flows(2) if "certified" in f} == {"r/B"}
+        assert [where_tls(net, anybody, f"{site}.example") for site in "abc"] == list("A--")
+        reload(d, {**config(tls=asks), "defaults": {"tls": {**pair.config(), **none}}})
+        assert where_tls(net, anybody, "a.example") == "-"
+
+
 def test_a_route_by_address_binds_the_sessions_of_slow_clients_too(net, daemon, backends, pair):
     context = tls.client_context(verify=False)
     with daemon(config(tls=pair.config(), routes=[to("A", clients=[CLIENT_ADDR[4]])])) as d:

@@ -37,7 +37,7 @@ static const struct {
 	 "TLS has a key of its own, tls; leave the protocol that runs inside it here"},
 	{"proxy_protocol", "1 ", "write v1 for version 1, or v2 for what true means"},
 	{"client_auth", "on true yes ", "write required"},
-	{"client_auth", "off false no none ", "without client_ca, no certificate is asked for"},
+	{"client_auth", "off false no ", "write none"},
 	{"on_down", "shutdown-sessions ", "write reset"},
 	{"weight", "0 ", "a backend that gets no new clients has drain: true"},
 	{"accept_proxy_protocol", "true yes on v1 v2 ",

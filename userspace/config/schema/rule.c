@@ -368,8 +368,8 @@ static const struct lb_schema_key tls_keys[] = {
 	 .help = "PEM file with certificate revocation lists, one for each authority in the chain "
 		 "of a client's certificate."},
 	{"client_auth", WORD(lb_tls_config, client_auth, client_auth_words), .def = "required",
-	 .help = "With `optional`, clients without a certificate are served as well. Applies when "
-		 "`client_ca` is set."},
+	 .help = "With `optional`, clients without a certificate are served as well. With `none`, "
+		 "they are not asked for one. Applies when `client_ca` is set."},
 	{"verify_depth", NUMBER(lb_tls_config, policy.verify_depth), RANGE(0, 100), .def = "100",
 	 RARE,
 	 .help = "Largest number of authorities between a client's certificate and the root."},

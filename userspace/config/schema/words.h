@@ -122,6 +122,7 @@ static const struct lb_schema_word ktls_words[] = {
 static const struct lb_schema_word client_auth_words[] = {
 	{"required", LB_CLIENT_AUTH_REQUIRED},
 	{"optional", LB_CLIENT_AUTH_OPTIONAL},
+	{"none", LB_CLIENT_AUTH_NONE},
 	{0},
 };
 
