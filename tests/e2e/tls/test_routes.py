@@ -390,6 +390,25 @@ def test_a_routes_certificate_is_listed_and_replaced(net, daemon, backends, ca, 
         assert shown("a.example") == second
 
 
+def test_reload_on_change_watches_a_routes_certificate(net, daemon, backends, ca, folder):
+    def install():
+        issued = ca.issue("a.example")
+        (folder / "new.pem").write_text(issued.cert.read_text() + issued.key.read_text())
+        (folder / "new.pem").rename(folder / "own.pem")
+        return ssl.PEM_cert_to_DER_cert(issued.cert.read_text())
+
+    def shown():
+        with tls.connect(net, AT, tls.client_context(ca.cert), "a.example") as c:
+            return c.getpeercert(True)
+
+    first = install()
+    routes = [to("A", names=["a.example"], tls={"cert": str(folder / "own.pem")})]
+    with daemon({**config(sni=routes), "reload_on_change": True}):
+        assert shown() == first
+        second = install()
+        wait_until(lambda: shown() == second, 20, "the new certificate is used", 0.2)
+
+
 # --- paths and upgrades ---------------------------------------------------------------------------
 
 
