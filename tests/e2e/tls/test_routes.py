@@ -330,6 +330,7 @@ def test_routes_see_the_decrypted_first_bytes(net, daemon, backends, ca, pair, v
         assert where(net, b"SSH-2.0") == "C"
         # This handshake has asked for no certificate.
         assert where_tls(net, context, "b.example", b"GET /") == "-"
+        assert "routes[2]: no client gets this route: the earlier route A decrypts" in d.log
         assert sum(int(f["up"]) for f in d.wait_flows(9) if f["rule"] == "r/A") == 14 + 25004
         reload(d, config(tls=pair.config(), routes=[routes[1], to("B", sends="nothing")],
                          timeouts={"inspect_ms": 100}))

@@ -17,6 +17,7 @@
 struct order {
 	const struct lb_rule_config *rule;
 	size_t pairs;
+	bool skips_data; /* conditions of the earlier route on decrypted data are taken to hold */
 };
 
 /* Whether item <i> of a list in <wide> matches all that item <j> of it in <narrow> does. */
@@ -112,10 +113,13 @@ static bool order_takes(struct order *o, const struct lb_sni_config *early,
 		      !lb_config_route_terminates(o->rule, late));
 
 	for (size_t i = 0; i <= early->match_count; i++) {
-		const struct lb_route_match *wide = lb_route_match_at(early, i);
-		bool covers = order_match_covers(o, wide, own, alike) ||
-			      (set && order_match_covers(o, wide, more, alike));
+		struct lb_route_match wide = *lb_route_match_at(early, i);
+		bool covers;
 
+		if (o->skips_data && lb_match_needs_payload(&wide))
+			wide.first_bytes_count = wide.first_bytes_hex_count = wide.sends_count = 0;
+		covers = order_match_covers(o, &wide, own, alike) ||
+			 (set && order_match_covers(o, &wide, more, alike));
 		/* Its own conditions must hold, and one set of its `match`. */
 		if (i ? covers : !covers)
 			return covers;
@@ -132,6 +136,35 @@ static bool order_takes_all(struct order *o, const struct lb_sni_config *early,
 	return true;
 }
 
+/*
+ * Whether all clients of <late> have had the rule's handshake for the sake of <early>. They cannot
+ * get another `tls` after it.
+ */
+static bool order_decrypts_all(struct order *o, const struct lb_sni_config *early,
+			       const struct lb_sni_config *late)
+{
+	bool decrypts;
+
+	if (!o->rule->tls.enabled || early->has_tls || !late->has_tls || late->refuse ||
+	    !(late->tls.enabled || lb_match_needs_hello(&late->when)))
+		return false;
+	o->skips_data = true;
+	decrypts = order_takes_all(o, early, late);
+	o->skips_data = false;
+	return decrypts;
+}
+
+/* Returns how <early> keeps all clients from <late>. NULL: it does not. */
+static const char *order_hindrance(struct order *o, const struct lb_sni_config *early,
+				   const struct lb_sni_config *late)
+{
+	if (order_takes_all(o, early, late))
+		return "takes them all";
+	if (order_decrypts_all(o, early, late))
+		return "decrypts their data with the rule's tls; put this route before it";
+	return NULL;
+}
+
 void lb_config_check_route_order(const struct lb_rule_config *rule, size_t index,
 				 const struct lb_yaml_node *node, struct lb_config_notices *notices)
 {
@@ -142,14 +175,15 @@ void lb_config_check_route_order(const struct lb_rule_config *rule, size_t index
 		char key[KEY_BYTES];
 
 		for (size_t early = 0; early < late && o.pairs <= PAIRS_MAX; early++) {
-			if (!order_takes_all(&o, &rule->sni[early], &rule->sni[late]))
+			const char *how = order_hindrance(&o, &rule->sni[early], &rule->sni[late]);
+
+			if (!how)
 				continue;
 			snprintf(key, sizeof(key), "rules[%zu].routes[%zu]", index, late);
 			lb_config_notices_add(notices, LB_CONFIG_WARNING, where->line,
 					      where->column, key,
-					      "no client gets this route: the earlier route %s "
-					      "takes them all",
-					      lb_config_sni_route_name(&rule->sni[early]));
+					      "no client gets this route: the earlier route %s %s",
+					      lb_config_sni_route_name(&rule->sni[early]), how);
 			break;
 		}
 	}
