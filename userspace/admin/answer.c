@@ -140,6 +140,31 @@ static json_t *answer_rule_of_status(const struct lb_service *s, const struct lb
 			 "max_connections", (int)rule->config->max_connections);
 }
 
+/* Lists the routes whose connections take another path than those of their rule. */
+static void answer_routes_of_status(struct lb_admin_job *job, const struct lb_rule *rules,
+				    size_t count)
+{
+	const struct lb_service *s = job->opts->service;
+
+	lb_admin_text_begin_list(&job->reply, "route_paths");
+	for (size_t i = 0; i < count; i++) {
+		const struct lb_rule *route = &rules[i];
+		struct lb_rule_path path, shared;
+
+		if (!route->config || !route->of || !route->config->backends_count ||
+		    lb_service_is_gone(s, i))
+			continue;
+		path = lb_rule_path(s, route);
+		shared = lb_rule_path(s, route->of);
+		if (path.carrier != shared.carrier || path.why != shared.why)
+			lb_admin_text_add(&job->reply,
+					  json_pack("{s:s,s:s,s:s}", "route", route->config->name,
+						    "carrier", lb_carrier_word(path.carrier), "why",
+						    lb_why_word(path.why)));
+	}
+	lb_admin_text_end_list(&job->reply);
+}
+
 void lb_admin_answer_status(struct lb_admin_job *job)
 {
 	LB_AUTO_FREE struct lb_counters *sums = NULL;
@@ -166,8 +191,9 @@ void lb_admin_answer_status(struct lb_admin_job *job)
 				&job->reply,
 				lb_admin_mark_udp(answer_rule_of_status(s, &rules[i], &sums[i]),
 						  &rules[i], &sums[i]));
-	lb_service_let_go(s);
 	lb_admin_text_end_list(&job->reply);
+	answer_routes_of_status(job, rules, count);
+	lb_service_let_go(s);
 	if (lb_service_udp(s))
 		lb_admin_text_add_member(&job->reply, "udp",
 					 lb_admin_udp_status(lb_service_udp(s)));

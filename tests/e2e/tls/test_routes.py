@@ -428,6 +428,10 @@ def test_a_route_that_passes_through_is_grafted_beside_one_that_terminates(net, 
             t.finish()
         assert {(f["rule"], f["carrier"], f["why"]) for f in d.wait_flows(2)} == {
             ("r/A", "graft", "none"), ("r", "relay", "tls")}
+        status = d.ctl("status")
+        assert status["rules"][0]["why"] == "tls"
+        assert [(r["route"], r["carrier"]) for r in status["route_paths"]] == [("r/A", "graft")]
+        assert "unlike their rule: graft (configured) for 1 route\n" in d.lbctl("status").stdout
     backend.close()
 
 

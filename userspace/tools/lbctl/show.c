@@ -343,11 +343,11 @@ static void show_print_predecessor(const json_t *before, FILE *out)
 			lb_number_ms(show_number_of(before, "cut_in_ms"), left));
 }
 
-/* Sums up the columns CARRIER and WHY: "nat for 3998 rules, relay (tls) for 2 rules". */
-static void show_print_paths(const json_t *rules, FILE *out)
+/* Sums up the paths of rules or routes: "nat for 3998 rules, relay (tls) for 2 rules". */
+static void show_print_paths(const json_t *rules, const char *head, const char *noun, FILE *out)
 {
 	json_t *counts = json_object(), *count;
-	const char *path, *sep = "new connections: ";
+	const char *path, *sep = head;
 	const json_t *rule;
 	size_t i;
 
@@ -368,7 +368,7 @@ static void show_print_paths(const json_t *rules, FILE *out)
 	json_object_foreach(counts, path, count)
 	{
 		fprintf(out, "%s%s for %s", sep, path,
-			LB_COUNTED((uint64_t)json_integer_value(count), "rule"));
+			LB_COUNTED((uint64_t)json_integer_value(count), noun));
 		sep = ", ";
 	}
 	if (json_object_size(counts))
@@ -440,7 +440,9 @@ int lb_show_status(const json_t *reply, FILE *out)
 	if (json_is_true(json_object_get(xdp, "configured")))
 		show_print_xdp(xdp, STATUS_XDP_MAX, out);
 	show_print_failed_pairs(xdp, out);
-	show_print_paths(json_object_get(reply, "rules"), out);
+	show_print_paths(json_object_get(reply, "rules"), "new connections: ", "rule", out);
+	show_print_paths(json_object_get(reply, "route_paths"), "unlike their rule: ", "route",
+			 out);
 	if (show_number_of(reply, "access_log_dropped"))
 		fprintf(out, "access log: %s lost\n",
 			COUNT_OF(reply, "access_log_dropped", "line"));
