@@ -22,6 +22,10 @@ def stories(folder, *arguments):
     return int(re.search(r"(\d+) with exit 0", done.stdout).group(1))
 
 
+def test_four_of_five_composed_files_import_with_exit_code_0(folder):
+    assert stories(folder, "--import-only", "1-100") >= 80
+
+
 @pytest.mark.skipif(not (shutil.which("haproxy") and STREAM_MODULE.exists()),
                     reason="haproxy or the stream module of nginx is not installed")
 def test_composed_files_and_their_imports_behave_alike_while_servers_fail(folder):

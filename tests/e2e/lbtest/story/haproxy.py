@@ -212,7 +212,8 @@ class Composer:
         plan = self.plan
         inspect = ["tcp-request inspect-delay 500ms",
                    "tcp-request content accept if { req.ssl_hello_type 1 }"]
-        kind = self.pick(*["none"] * 14, "hello", "hello", "tls", "names", "source", "ssh", "alpn")
+        kind = self.pick("spare", "spare", *["none"] * 12, "hello", "hello", "tls", "names",
+                         "source", "ssh", "alpn")
         if kind in ("tls", "names"):
             self.bind += f" ssl crt {self.pem}" + self.pick("", " alpn h2,http/1.1")
             plan.client = Client("tls")
@@ -224,6 +225,9 @@ class Composer:
             self.front += inspect
             self.routes_by_name("hello", "req.ssl_sni")
             plan.visitors.append(Client())
+        elif kind == "spare" and plan.interval and not any(self.own.values()):
+            plan.victims = list(self.own)
+            self.route("{ nbsrv(pool) lt 1 }")
         elif kind == "source":
             self.front.append("tcp-request connection reject if { src 10.82.251.0/24 }")
             self.route("{ src 10.82.250.0/24 }", Client(source="10.82.250.7"),

@@ -99,13 +99,20 @@ class Composer:
 
     def tcp(self):
         plan = self.plan
-        kind = self.pick(*["none"] * 12, "hello", "hello", "alpn", "ends", "tls", "deny")
+        kind = self.pick("geo", *["none"] * 11, "hello", "hello", "alpn", "ends", "tls", "deny")
         if kind in ("ends", "tls"):
             self.listen += " ssl"
             self.server += [f"ssl_certificate {self.pem};", f"ssl_certificate_key {self.pem};"]
             plan.client = Client("tls")
         if kind in ("hello", "alpn", "tls"):
             self.routes(kind)
+        if kind == "geo":
+            near, = cast(1, len(plan.roles))
+            plan.roles.append(near)
+            plan.visitors.append(Client(source="10.82.250.7"))
+            self.target = "$route"
+            self.stream += ["geo $route { default pool; 10.82.250.0/24 near; }",
+                            f"upstream near {{ server {near.target}; }}"]
         if kind == "deny":
             self.server += ["deny 10.82.251.0/24;", "allow all;"]
             plan.visitors.append(Client(source="10.82.251.7"))
