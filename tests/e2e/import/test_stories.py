@@ -12,7 +12,7 @@ import pytest
 from lbtest.compared import STREAM_MODULE
 from lbtest.process import ROOT, run
 
-SEEDS = (13, 15, 21, 26, 29, 36)
+SEEDS = (13, 15, 21, 26, 29, 48)
 
 
 def stories(folder, *arguments):
