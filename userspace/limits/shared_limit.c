@@ -229,11 +229,22 @@ static bool shared_has(const struct lb_rule_limit *l, const struct lb_shared_lim
 	return false;
 }
 
-/* A lower limit or a new member's connections may leave too little for the allowances. */
-static void shared_fit(const struct lb_rule_limit *l)
+/*
+ * A lower limit or a new member's connections may leave too little for the allowances. If more
+ * connections are open than the limit permits, no rule may keep one: it would replace them.
+ */
+static void shared_fit(const struct lb_shared_limit *s)
 {
-	for (uint32_t i = 0; i < l->members_count; i++)
-		(void)shared_make_room(l->members[i].of);
+	struct shared_sums sums;
+
+	(void)shared_make_room(s);
+	sums = shared_add_up(s);
+	if (sums.held <= sums.max)
+		return;
+	lb_list_for_each (node, &s->members) {
+		shared_member_of(node)->rule->allowance = 0;
+		lb_rule_limit_publish(shared_member_of(node)->rule);
+	}
 }
 
 int lb_shared_limits_join(struct lb_rule_limit *l, const struct lb_rule_config *config)
@@ -261,6 +272,7 @@ int lb_shared_limits_join(struct lb_rule_limit *l, const struct lb_rule_config *
 		l->members_count++;
 	}
 	lb_rule_limit_publish(l);
-	shared_fit(l);
+	for (uint32_t i = 0; i < l->members_count; i++)
+		shared_fit(l->members[i].of);
 	return 0;
 }

@@ -154,6 +154,23 @@ static void a_reload_lowers_and_raises_the_limit(void **state)
 	assert_int_equal(rules[0].entry.limit, 0);
 }
 
+static void slots_above_a_lowered_limit_are_not_used_again(void **state)
+{
+	const struct lb_rule_config config = config_of(2, 2);
+
+	for (unsigned int i = 0; i < ALL; i++)
+		assert_true(lb_rule_limit_take(rules[2].limit));
+	assert_int_equal(lb_rule_limit_set(rules[2].limit, &config), 0);
+	for (unsigned int open = ALL - 1; open >= 2; open--) {
+		lb_rule_limit_release(rules[2].limit);
+		assert_true(rules[2].entry.used >= rules[2].entry.limit);
+		assert_false(lb_rule_limit_take(rules[2].limit));
+	}
+	lb_rule_limit_release(rules[2].limit);
+	assert_true(lb_rule_limit_take(rules[2].limit));
+	assert_false(lb_rule_limit_take(rules[2].limit));
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -163,6 +180,7 @@ int main(void)
 		TEST(rules_whose_clients_wait_take_turns),
 		TEST(adopted_connections_count_for_the_other_rules),
 		TEST(a_reload_lowers_and_raises_the_limit),
+		TEST(slots_above_a_lowered_limit_are_not_used_again),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
