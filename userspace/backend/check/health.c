@@ -3,6 +3,8 @@
 #include "backend/check/health.h"
 
 #define NEXT_MIN_MS 10u
+/* A longer `rise` or `fall` is meant to take long. Within one interval, it would be a flood. */
+#define HURRIED_MAX 100u
 
 void lb_health_init(struct lb_health *h, const struct lb_health_check_config *config)
 {
@@ -42,7 +44,8 @@ bool lb_health_note_pause(struct lb_health *h)
 
 uint64_t lb_health_fast_ms(const struct lb_health *h, const struct lb_health_check_config *config)
 {
-	uint64_t ms = config->interval_ms / health_needed(h, config);
+	uint32_t needed = health_needed(h, config);
+	uint64_t ms = config->interval_ms / (needed <= HURRIED_MAX ? needed : 1);
 
 	if (config->fast_interval_ms)
 		return config->fast_interval_ms;

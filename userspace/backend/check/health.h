@@ -15,7 +15,7 @@
  *
  * Checks are `interval_ms` apart while a backend is up, and `down_interval_ms` while it is down.
  * After a result that contradicts the state, they are `fast_interval_ms` apart. Without that key,
- * the state changes within one interval of the first such result.
+ * the state changes within one interval of the first such result, if 100 checks are enough.
  *
  * This file knows no descriptor and no clock. The owner's thread only.
  */

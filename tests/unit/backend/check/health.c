@@ -124,6 +124,18 @@ static void a_check_is_never_due_at_once(void **state)
 	assert_int_equal(lb_health_next_ms(&h, &hasty), 10);
 }
 
+static void a_very_long_row_of_checks_keeps_the_usual_interval(void **state)
+{
+	const struct lb_health_check_config no_failback = {
+		.enabled = true, .interval_ms = 1000, .rise = 9999999, .fall = 1};
+	struct lb_health h;
+
+	lb_health_init(&h, &no_failback);
+	(void)lb_health_note(&h, &no_failback, false);
+	(void)lb_health_note(&h, &no_failback, true);
+	assert_int_equal(lb_health_next_ms(&h, &no_failback), 1000);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -135,6 +147,7 @@ int main(void)
 		cmocka_unit_test(a_change_is_made_within_one_interval),
 		cmocka_unit_test(each_state_has_its_interval),
 		cmocka_unit_test(a_check_is_never_due_at_once),
+		cmocka_unit_test(a_very_long_row_of_checks_keeps_the_usual_interval),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
