@@ -159,3 +159,17 @@ def test_a_pause_keeps_connections_until_checks_fail(net, daemon, api):
         answer(503, "status 503 .3 in a row")
         wait_cut(client)
     main.close()
+
+
+def test_a_pause_keeps_a_connection_that_is_being_established(net, daemon, api):
+    check = {"interval_ms": 30, "pause_status": [404]}
+    with contextlib.closing(Backend(net, BACK, lambda conn, _: conn.sendall(b"main"))), \
+            daemon(one(check, on_down="reset", acceleration="relay",
+                       timeouts={"connect_ms": "1min"})) as d, contextlib.ExitStack() as stack:
+        with net.nft(BACKEND, "chain c { type filter hook input priority 0; "
+                              f"tcp dport {BACK} drop; }}"):
+            client = stack.enter_context(net.connect(LB_ADDR[4], LISTEN, 20))
+            wait_until(lambda: d.metric("l4lb_backend_connections_total"), 10, "the connect")
+            api.story = [404]
+            wait_status(d, 0, 10)
+        assert client.recv(9) == b"main"

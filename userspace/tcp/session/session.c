@@ -300,7 +300,7 @@ static void session_leave_limits(struct lb_session *s)
 static bool session_has_missed_reset(const struct lb_session *s)
 {
 	return s->served_by->config->on_down == LB_ON_DOWN_RESET &&
-	       __atomic_load_n(&s->backend->out, __ATOMIC_RELAXED) & LB_BACKEND_DOWN;
+	       __atomic_load_n(&s->backend->found_down, __ATOMIC_RELAXED);
 }
 
 static enum lb_step session_carry_enter(struct lb_session *s)
@@ -537,8 +537,7 @@ int lb_session_restore(struct lb_session **ret, struct lb_flow_env *env,
 void lb_session_resume(struct lb_session *s)
 {
 	/* The reset may have come while neither daemon had this session. */
-	if (session_has_missed_reset(s) &&
-	    __atomic_load_n(&s->backend->found_down, __ATOMIC_RELAXED)) {
+	if (session_has_missed_reset(s)) {
 		lb_session_close(s, LB_REASON_BACKEND_DOWN, false);
 		return;
 	}
