@@ -455,7 +455,8 @@ static bool select_is_worth_waiting(const struct lb_select *sel, const struct lb
 /*
  * Takes a backend for the next waiter that can use one. Waiters that have tried the free backends
  * are skipped. When a waiter that accepts every backend gets none, there is none for the others,
- * unless they are sticky: their own backend may drain or stand by.
+ * unless they are sticky: their own backend may drain or stand by. A waiter whose only backend has
+ * left the set ends its wait without one.
  */
 static struct lb_waiter *select_next_waiter(struct lb_select *sel)
 {
@@ -464,7 +465,7 @@ static struct lb_waiter *select_next_waiter(struct lb_select *sel)
 
 	while (w && skipped < SKIPPED_MAX && skipped_sticky < SKIPPED_STICKY_MAX) {
 		w->backend = select_take(sel, &w->ask);
-		if (w->backend)
+		if (w->backend || (w->ask.only.id && !select_find(sel, w->ask.only.id)))
 			return w;
 		if (select_waits_for_own(sel, &w->ask) ||
 		    (w->ask.sticky && lb_select_sticky_backend(sel, &w->ask)))

@@ -308,6 +308,9 @@ static struct lb_plan_step plan_retry_own(struct lb_session *s)
 {
 	struct lb_plan_step step = lb_plan_keeps_own(s) ? plan_retry_same(s) : plan_refusal;
 
+	/* It waits for a full backend like a new client, so it moves on if that one goes down. */
+	if (step.action == LB_PLAN_QUEUE)
+		step = plan_take(s, plan_ask_of(s));
 	s->plan.has_left_own = step.action == LB_PLAN_REFUSE;
 	return step;
 }
