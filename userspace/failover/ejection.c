@@ -3,6 +3,8 @@
  * Passive health: ejects backends whose flows fail, and brings them back. See health.h, and enum
  * lb_probation for the way back. It must never eject the last backend that takes flows.
  */
+#include <sys/param.h>
+
 #include "balance/sticky.h"
 #include "base/cleanup.h"
 #include "base/log.h"
@@ -12,7 +14,7 @@
 
 /* Interval at which a backend that was ejected is checked for clients that it serves. */
 #define PROOF_MS 1000u
-/* A UDP probe that meets no error for so long has passed. ARP reports a missing host after 3 s. */
+/* An error about a UDP probe comes within this time. ARP reports a missing host after 3 s. */
 #define UDP_PROBE_MS 4000u
 
 /* <config> is NULL if a probe has failed. */
@@ -117,13 +119,20 @@ static bool ejection_needs_probe(const struct watched *w)
 	       !(w->check && w->rule->config->on_up == LB_ON_UP_RESET_BACKUPS);
 }
 
+/* Whether the rule's servers need not answer, so that a probe can only fail. */
+static bool ejection_passes_silence(const struct lb_rule_config *config)
+{
+	return lb_config_is_udp(config) &&
+	       (!config->udp.answers || config->udp.answers == LB_ANSWERS_ANY);
+}
+
 /*
- * The probe has not failed in its time. A TCP client may still be connecting, or may have left, so
- * the next one probes too. A UDP server need not answer.
+ * The probe has not failed in its time. Its client may still be connecting or may have left, or its
+ * datagram may be lost. So the next one probes too.
  */
 static void ejection_on_probe_timeout(struct watched *w)
 {
-	bool passed = lb_config_is_udp(w->rule->config);
+	bool passed = ejection_passes_silence(w->rule->config);
 
 	ejection_end(w, passed ? LB_PROBATION_NONE : LB_PROBATION_DUE);
 	if (passed)
@@ -152,12 +161,10 @@ void lb_ejection_on_timer(struct lb_timer *t)
 static uint64_t ejection_probe_ms(const struct watched *w)
 {
 	const struct lb_rule_config *config = w->rule->config;
-	bool counts_answers = config->udp.answers && config->udp.answers != LB_ANSWERS_ANY;
 
-	if (!lb_config_is_udp(config))
-		return w->passive_config.eject_ms;
-	/* A question that stays open fails after the idle time. */
-	return UDP_PROBE_MS + (counts_answers ? config->timeouts.idle_ms : 0);
+	if (ejection_passes_silence(config))
+		return UDP_PROBE_MS;
+	return MAX(w->passive_config.eject_ms, lb_config_is_udp(config) ? UDP_PROBE_MS : 0);
 }
 
 static void ejection_on_probe(void *arg)

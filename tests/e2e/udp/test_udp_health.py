@@ -228,6 +228,19 @@ def test_one_flow_probes_a_silent_backend_and_an_answer_brings_it_back(udp):
                "the backend has its share")
 
 
+@one_path
+def test_a_lost_probe_does_not_keep_a_backend_out_for_the_idle_time(udp, every_error):
+    udp.server(1)
+    d = udp.start(udp.rule(back=(0, {"addr": udp.backend(1), "backup": True}), udp={"answers": 1},
+                           timeouts={"idle_ms": HOUR},
+                           passive_health={"failures": 1, "eject_ms": 100}))
+    udp.client().send()
+    wait_until(lambda: d.count_log("may take flows again"), 2 * WAIT, "the end of the ejection")
+    udp.server(0, answer=lambda seen: [] if seen.data == b"lost" else [seen.data])
+    assert udp.client().tell(b"lost").backend == 0
+    wait_until(lambda: udp.client().ask().backend == 0, 2 * WAIT, "the next probe", every=0.2)
+
+
 def test_a_one_way_stream_outlives_more_failures_than_retries(udp, every_error):
     udp.serve(2, answer=silent)
     udp.start(udp.rule(back=(0, 1), retries=1, udp={"answers": 0}, timeouts={"idle_ms": HOUR}))
