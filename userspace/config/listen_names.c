@@ -5,16 +5,21 @@
 #include <ctype.h>
 #include <errno.h>
 #include <netdb.h>
+#include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
+#include <time.h>
 
 #include "base/addr.h"
 #include "config/schema/schema.h"
 
 #define NAME_BYTES_MAX 253
 #define DIGITS         "0123456789"
+/* Time for all look-ups of a load. A reload must end well before the watchdog of systemd does. */
+#define LOOK_UP_SECONDS 10
+#define TOO_LATE        "no answer within 10 s"
 
 #ifdef LB_FUZZING
 #define LOOK_UP_FLAGS AI_NUMERICHOST /* a fuzzer's names must not reach a name server */
@@ -33,13 +38,21 @@ struct lb_listen_names {
 	size_t count;
 };
 
+/* A look-up in a thread of its own, because getaddrinfo(3) has no time limit. */
+struct look_up {
+	struct name name;
+	const char *problem;
+	unsigned int holders; /* atomic: that thread, and the one that waits for it */
+};
+
 struct replacer {
 	struct lb_listen_names **names;
 	const struct lb_listen_names *known;
 	bool may_ask;
 	struct lb_yaml *doc;
 	struct lb_config_notices *notices;
-	char key[48]; /* of the list that is being read */
+	char key[48];             /* of the list that is being read */
+	struct timespec deadline; /* of the look-ups, by CLOCK_REALTIME; zero before the first */
 };
 
 static const char *names_skip_scheme(const char *text)
@@ -106,6 +119,48 @@ static const char *names_look_up(struct name *name)
 	return name->count ? NULL : "it has only link-local addresses";
 }
 
+static void names_put_look_up(struct look_up *l)
+{
+	if (!__atomic_sub_fetch(&l->holders, 1, __ATOMIC_ACQ_REL))
+		free(l);
+}
+
+static void *names_run_look_up(void *arg)
+{
+	struct look_up *l = arg;
+
+	l->problem = names_look_up(&l->name);
+	names_put_look_up(l);
+	return NULL;
+}
+
+/* Like names_look_up(), but gives up at the deadline of the load. */
+static const char *names_look_up_in_time(struct replacer *r, struct name *name)
+{
+	struct look_up *l = malloc(sizeof(*l));
+	const char *problem = TOO_LATE;
+	pthread_t thread;
+
+	if (l)
+		*l = (struct look_up){.name = *name, .holders = 2};
+	if (!l || pthread_create(&thread, NULL, names_run_look_up, l)) {
+		free(l);
+		return "out of memory or threads";
+	}
+	if (!r->deadline.tv_sec) {
+		clock_gettime(CLOCK_REALTIME, &r->deadline);
+		r->deadline.tv_sec += LOOK_UP_SECONDS;
+	}
+	if (pthread_timedjoin_np(thread, NULL, &r->deadline)) {
+		pthread_detach(thread);
+	} else {
+		*name = l->name;
+		problem = l->problem;
+	}
+	names_put_look_up(l);
+	return problem;
+}
+
 /* Finds the addresses of the name in <entry>. The first failure ends a load: it may take long. */
 static int names_get(struct replacer *r, const struct lb_yaml_node *entry, struct name *ret)
 {
@@ -129,7 +184,7 @@ static int names_get(struct replacer *r, const struct lb_yaml_node *entry, struc
 	else if (known)
 		*ret = *known;
 	else
-		problem = r->may_ask ? names_look_up(ret) : "names work only in a file";
+		problem = r->may_ask ? names_look_up_in_time(r, ret) : "names work only in a file";
 	if (problem) {
 		lb_config_notices_add(r->notices, LB_CONFIG_ERROR, entry->line, entry->column,
 				      r->key, "cannot look up the host name %s: %s", ret->text,

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Host names in `listen`. A load replaces them in the tree by all their addresses, so that nothing
- * behind it knows of names. It asks getaddrinfo(3), and blocks for as long as that does.
+ * behind it knows of names. It asks getaddrinfo(3), and blocks for up to 10 seconds.
  */
 #ifndef LB_CONFIG_LISTEN_NAMES_H
 #define LB_CONFIG_LISTEN_NAMES_H

@@ -1,11 +1,15 @@
 # SPDX-License-Identifier: MIT
 """Rules that listen at a host name, or at an address that the host gets later."""
+import signal
+
 import pytest
 
 from lbtest import dns
 from lbtest.daemon import rule
 from lbtest.net import LB, LB_ADDR
+from lbtest.process import wait_until
 from lbtest.reloading import LISTEN, addr, config, echo, reload  # echo is a fixture
+from lbtest.udp import open_socket
 
 
 def is_served(net, address):
@@ -38,6 +42,17 @@ def test_a_name_is_looked_up_at_the_start_and_at_each_reload(daemon, net, folder
     name(6)
     reload(d)
     assert served() == [6]
+
+
+def test_a_reload_gives_up_on_a_name_before_the_watchdog_strikes(daemon, net, folder, echo):
+    wrap = dns.wrap(folder, "nameserver 127.0.0.1\noptions timeout:30 attempts:5\n")
+    with open_socket(net, LB, "127.0.0.1", 53):
+        d = daemon(at(f"{LB_ADDR[4]}:{LISTEN}"), wrap=wrap).start()
+        d.configure(at(f"lb.example:{LISTEN}"))
+        d.process.signal(signal.SIGHUP)
+        wait_until(lambda: "lb.example: no answer within 10 s" in d.log, 20, "the reload fails")
+        reload(d, at(f"[{LB_ADDR[6]}]:{LISTEN}"))
+        assert is_served(net, LB_ADDR[6])
 
 
 @pytest.mark.parametrize(("address", "listen", "more"), [

@@ -46,6 +46,7 @@ static const char intro[] =
 	"  takes `8080` and `\"*:8080\"` for every IPv4 address, and `localhost:8080` for\n"
 	"  127.0.0.1. Any other host name there stands for all its addresses, which the daemon\n"
 	"  looks up at each start and reload. There may be 64 names with 8 addresses each.\n"
+	"  The start or reload fails if their look-ups take more than 10 seconds together.\n"
 	"- **Words** such as `auto` may be in upper or lower case. `yes`, `no`, `on` and `off`\n"
 	"  mean `true` and `false`. Synonyms such as `roundrobin` and `leastconn` work.\n"
 	"- **Numbers** and booleans may be quoted.\n"
