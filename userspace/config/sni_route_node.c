@@ -50,6 +50,14 @@ static bool node_has_rival(const struct lb_yaml_node *own, const char *key)
 		for (size_t which = 0; which < 2; which++)
 			if (!strcmp(key, rivals[i][which]) && node_has(own, rivals[i][!which]))
 				return true;
+	return false;
+}
+
+static bool node_is_displaced(const char *block, const struct lb_yaml_node *own, const char *key)
+{
+	/* It has the keys of `backend_tls`, but files rely on inheriting each of them. */
+	if (!strcmp(block, "tls_settings"))
+		return false;
 	for (size_t i = 0; i < LB_ARRAY_SIZE(displaced); i++)
 		if (!strcmp(key, displaced[i][1]) && node_has(own, displaced[i][0]))
 			return true;
@@ -132,7 +140,8 @@ static const struct lb_yaml_node *node_merge(struct lb_sni_route_node *space,
 				    lb_yaml_get(shared, name), own->items[i]));
 	}
 	for (size_t i = 0; i < shared->count; i++)
-		if (node_inherits(rule, own, shared->keys[i]->text))
+		if (node_inherits(rule, own, shared->keys[i]->text) &&
+		    !node_is_displaced(key->name, own, shared->keys[i]->text))
 			node_add(map, shared->keys[i], shared->items[i]);
 	return map;
 }

@@ -67,6 +67,11 @@ static const char *const rows[][3] = {
 	{CHECK("enabled: false, rise: 5"), CHECK("fall: 6"), CHECK("rise: 5, fall: 6")},
 	{CHECK("tls_settings: {ca: a, name: b}"), CHECK("tls_settings: {name: c}"),
 	 CHECK("tls_settings: {ca: a, name: c}")},
+	{CHECK("tls_settings: {client_cert: a, client_key: b}"),
+	 CHECK("tls_settings: {client_cert: c}"),
+	 CHECK("tls_settings: {client_cert: c, client_key: b}")},
+	{"backend_tls: {client_cert: a, client_key: b}", "backend_tls: {client_cert: c}",
+	 "backend_tls: {client_cert: c}"},
 	/* Defaults that are computed follow the route's keys. */
 	{CHECK("rise: 5"), "proxy_protocol: v2, on_down: reset",
 	 CHECK("rise: 5, send_proxy: true") ", proxy_protocol: v2, on_down: reset, "
