@@ -82,6 +82,26 @@ def test_the_metrics_leave_a_port_that_the_original_needs(run, text):
     assert yaml.safe_load(done.stdout)["admin"]["metrics"] == "127.0.0.1:9092"
 
 
+SETTINGS = {
+    "denied": (listen("a", "bind :80", "tcp-request connection reject if { src 10.9.0.0/16 }"),
+               "acl_reset", True),
+    "dropped": (listen("a", "bind :80", "tcp-request connection silent-drop if { src 10.9.0.1 }"),
+                "acl_reset", None),
+    "denied by nginx": (server("listen 80", "deny 10.9.0.1"), "acl_reset", True),
+    "transparent": (listen("a", "bind 10.0.0.9:80 transparent"), "nonlocal_bind", True),
+    "first maxconn": ("global\n maxconn 5\n maxconn 9\n" + listen("a", "bind :80"),
+                      "max_connections", 5),
+    "endless connect": (server("listen 80", "proxy_connect_timeout 1d"), "name", "port-80"),
+    "many binds": (listen("a", *(f"bind :{port}" for port in range(1, 200))), "name", "a"),
+}
+
+
+@pytest.mark.parametrize("case", SETTINGS)
+def test_a_setting_is_carried_over(rules, case):
+    text, key, value = SETTINGS[case]
+    assert rules(text)[0].get(key) == value
+
+
 def test_two_imports_with_the_same_names_share_nothing(run):
     files = {"lb.yaml": "include: conf.d\n"}
     for n in (1, 2):

@@ -8,7 +8,8 @@
 
 #define PLAIN_FLAGS "accept-proxy|v4v6|v6only|transparent|tfo|defer-accept|disabled"
 #define FLAGS       PLAIN_FLAGS "|" LB_HAPROXY_TLS_FLAGS
-#define CARRIED     "accept-proxy|v4v6|v6only|maxconn|" LB_HAPROXY_TLS_OF_BIND
+#define OF_ADDRESS  "v4v6|v6only|transparent"
+#define CARRIED     "accept-proxy|" OF_ADDRESS "|maxconn|" LB_HAPROXY_TLS_OF_BIND
 #define HARMLESS    "name|id|guid-prefix|process|thread|shards|nice|backlog|defer-accept"
 
 static size_t bind_first_option(const struct lb_stmt *s)
@@ -46,14 +47,11 @@ static const char *bind_kind(const struct lb_stmt *s)
 			lb_remark_skip(s, name);
 		else if (!strcmp(name, "tfo"))
 			lb_shared_fast_open(s, name);
-		else if (!strcmp(name, "transparent"))
-			lb_remark_note(s, "an address that this host lacks needs the sysctl "
-					  "ip_nonlocal_bind");
 		else if (!lb_word_among(name, CARRIED))
 			lb_remark(lb_word_among(name, "interface|namespace") ? LB_RANK_SECURITY
 									     : LB_RANK_OTHER,
 				  s, "the option `%.60s` has no counterpart and is left out", name);
-		else if (!lb_word_among(name, "v4v6|v6only"))
+		else if (!lb_word_among(name, OF_ADDRESS))
 			lb_buffer_put(&kind, lb_job_print(s->job, "%s %s ", name, value));
 	}
 	return lb_buffer_take(&kind);
@@ -116,6 +114,22 @@ static bool bind_takes_both_families(const struct lb_stmt *s)
 	       (lb_stmt_search(s, 2, "v4v6") || !lb_host_sysctl(s->job, "net/ipv6/bindv6only", 0));
 }
 
+/* At one address, the option lets the host lack it. At all, it serves only the firewall's TPROXY. */
+static void bind_transparent(struct lb_node *rule, const struct lb_haproxy_bind *bind)
+{
+	const char *sysctl = strchr(bind->address.host, ':') ? "net/ipv6/ip_nonlocal_bind"
+							     : "net/ipv4/ip_nonlocal_bind";
+
+	if (lb_word_among(bind->address.host, "|*|0.0.0.0|::"))
+		lb_remark_outage(bind->s, "`transparent` is left out: clients that the firewall's "
+					  "TPROXY brings here are lost");
+	else if (rule == bind->s->job->rule)
+		lb_node_word(rule, "nonlocal_bind", "true");
+	else if (!lb_host_sysctl(bind->s->job, sysctl, 0))
+		lb_remark_outage(bind->s, "`transparent` is left out at a health port: a host that "
+					  "lacks the address needs the sysctl ip_nonlocal_bind");
+}
+
 void lb_haproxy_bind_listen(struct lb_node *rule, const struct lb_haproxy_bind *bind)
 {
 	const struct lb_haproxy_address *a = &bind->address;
@@ -125,6 +139,8 @@ void lb_haproxy_bind_listen(struct lb_node *rule, const struct lb_haproxy_bind *
 	else
 		lb_shared_listen(rule, bind->s, a->host, a->port,
 				 bind_takes_both_families(bind->s));
+	if (lb_stmt_search(bind->s, 2, "transparent"))
+		bind_transparent(rule, bind);
 	if (lb_word_among(lb_stmt_word(bind->s, 1), "ipv4@*|ipv6@*|tcp4@*|tcp6@*") && a->port[0] &&
 	    lb_config_is_listen_name(lb_shared_address(bind->s->job, a->host, a->port)))
 		lb_remark_security(bind->s,
