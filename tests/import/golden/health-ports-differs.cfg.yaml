@@ -1,6 +1,7 @@
 # Imported from original, with 7 differences. `man lb-import` says what differs for every file.
 # original:12: differs: `tcp-request connection reject`: a health port answers every client
 #   [security]
+# original:26: differs: `monitor-net`: clients outside this network now pass too [security]
 # original:11: differs: `bind`: this address is left out: a health port has no `ssl` [outage]
 # original:14: differs: `monitor`: a condition is left out: no rule has the backend unused [other]
 # original:14: differs: `monitor`: a condition is left out: a probe can only need a least number of
@@ -8,8 +9,7 @@
 # original:16: differs: `monitor`: this condition is left out: an answer can depend only on the path
 #   and on `nbsrv`, and has one status for failures [other]
 # original:18: differs: `redirect` has no counterpart and is left out [other]
-# original:26: differs: `monitor-net`: clients outside this network now pass too [other]
-# original:10: note: `bind`: `admin.metrics` moves to 127.0.0.1:9092
+# original:10: note: `bind`: this needs port 9091, so `admin.metrics` is 127.0.0.1:9092
 # original:17: note: `http-request`: dashboard and metrics are at `admin.metrics` instead, by
 #   default 127.0.0.1:9091
 # original:19: note: `stats uri`: dashboard and metrics are at `admin.metrics` instead, by default

@@ -8,7 +8,7 @@ defaults:
 
 rules:
   # original:2: differs: `virtual_server`: programs of this host that listen at this address, such
-  #   as sshd, now keep their ports [other]
+  #   as sshd, now keep their ports [security]
   # original:2: note: `virtual_server`: backends see the client's address, but over TCP another
   #   port. They must answer through this host, which needs no rule that marks packets
   # original:4: note: `lb_algo`: the hash is another one, so clients change their server once, at

@@ -8,12 +8,12 @@ defaults:
 rules:
   # original:9: differs: `timeout client-fin`: a half-closed connection ends after `idle_ms` at the
   #   latest [outage]
-  # original:7: differs: `bind`: the option `maxconn` is left out: all addresses of a rule share one
-  #   limit [other]
+  # original:10: differs: `server`: the option `tcp-ut` now also ends the connection of a client
+  #   that acknowledges nothing for this time [outage]
   # original:10: differs: `server`: the option `maxqueue` is left out: any number of clients may
   #   wait for their server [other]
-  # original:10: differs: `server`: the option `tcp-ut` now also ends the connection of a client
-  #   that acknowledges nothing for this time [other]
+  # original:7: differs: `bind`: the option `maxconn` is left out: all addresses of a rule share one
+  #   limit [timing]
   # original:11: differs: `server`: the option `minconn` is left out: the server has its `maxconn`
   #   at any load, so fewer clients wait [timing]
   # original:8: note: `balance`: the hash is another one, so clients change their server once, at

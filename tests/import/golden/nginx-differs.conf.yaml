@@ -60,7 +60,8 @@ rules:
     max_connections: 1
 
   # original:19: differs: `listen`: only the proxies of `set_real_ip_from` can connect now [outage]
-  # original:17: differs: `server`: `max_conns` now holds for each rule and route by itself [other]
+  # original:17: differs: `server`: `max_conns` now holds for each rule and route by itself
+  #   [routing]
   - name: few-2
     listen: "0.0.0.0:12"
     backends:

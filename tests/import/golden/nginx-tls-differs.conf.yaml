@@ -4,11 +4,12 @@
 # original:20: differs: `ssl_certificate_key`: it must name a file [outage]
 
 rules:
+  # original:6: differs: `ssl_protocols`: all versions from TLS 1.0 to 1.2 are now allowed
+  #   [security]
   # original:11: differs: `ssl_trusted_certificate`: add its authorities to the file of `client_ca`
   #   [outage]
   # original:15: differs: `proxy_pass`: the certificate must now have 10.0.0.1 among its IP
   #   addresses, not as a host name [outage]
-  # original:6: differs: `ssl_protocols`: all versions from TLS 1.0 to 1.2 are now allowed [other]
   # original:7: differs: `ssl_conf_command`: SignatureAlgorithms has no counterpart and is left out
   #   [other]
   # original:8: differs: `ssl_session_ticket_key`: other hosts resume a session only with

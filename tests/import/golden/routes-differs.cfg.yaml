@@ -54,7 +54,7 @@ rules:
   # original:36: differs: `use_backend`: public gets no clients by this test of `req.ssl_ver`, which
   #   routes cannot make [routing]
   # original:43: differs: `backend`: the servers of spare become backups of checked, with its
-  #   settings [other]
+  #   settings [routing]
   - name: unsayable
     listen: "0.0.0.0:8443"
     timeouts: {inspect_ms: 1s}

@@ -9,6 +9,7 @@ defaults:
   missing_close_notify: fin
 
 rules:
+  # original:7: differs: `server`: all versions from TLS 1.0 to 1.3 are now allowed [security]
   # original:8: differs: `server`: `ssl`: `backend_tls.ignore_verify` holds for all servers
   #   together, so it is that of a [security]
   # original:3: differs: `tune.ssl.default-dh-param`: DHE with fewer than 2048 bits needs a file in
@@ -17,11 +18,10 @@ rules:
   #   [outage]
   # original:7: differs: `server`: the certificate must now have 10.0.0.1 among its IP addresses,
   #   not as a host name [outage]
+  # original:8: differs: `server`: `sni` must be str(NAME) or ssl_fc_sni; no name is sent [outage]
   # original:6: differs: `bind`: the option `npn` has no counterpart and is left out [other]
   # original:6: differs: `bind`: the option `tls-ticket-keys` has no counterpart and is left out
   #   [other]
-  # original:7: differs: `server`: all versions from TLS 1.0 to 1.3 are now allowed [other]
-  # original:8: differs: `server`: `sni` must be str(NAME) or ssl_fc_sni; no name is sent [other]
   - name: old
     listen: "0.0.0.0:443"
     tls: {cert: "@web/site", ciphers: "ALL:@SECLEVEL=0", groups: system, session_cache: 20000}

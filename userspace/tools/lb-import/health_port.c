@@ -31,18 +31,13 @@ struct lb_node *lb_health_port_path(struct lb_node *port, const struct lb_stmt *
 
 void lb_health_port_add(struct lb_node *port)
 {
-	struct lb_node *root = port->from->job->root, *listen = lb_node_get(port, "listen"), *spare;
+	struct lb_node *root = port->from->job->root, *spare;
 
-	if (!listen)
+	if (!lb_node_get(port, "listen"))
 		return;
 	spare = lb_node_map(root, "health_ports[]");
 	lb_node_move(port, spare->parent);
 	lb_node_move(spare, NULL);
-	lb_node_each (address, listen)
-		if (lb_word_among(address->text, "0.0.0.0:9091|127.0.0.1:9091")) {
-			lb_node_text(root, "admin.metrics", "127.0.0.1:9092");
-			lb_remark_note(address->from, "`admin.metrics` moves to 127.0.0.1:9092");
-		}
 }
 
 void lb_health_port_replace_page(const struct lb_stmt *s)

@@ -21,8 +21,8 @@ static void policy_write_versions(struct lb_node *tls, const struct lb_stmt *s,
 	if (!versions)
 		lb_remark_differs(s, "it allows no version of TLS; now 1.2 and 1.3 are allowed");
 	else if (__builtin_popcount(versions) != max - min + 1)
-		lb_remark_differs(s, "all versions from TLS %s to %s are now allowed", words[min],
-				  words[max]);
+		lb_remark_security(s, "all versions from TLS %s to %s are now allowed", words[min],
+				   words[max]);
 	if (min != 2)
 		lb_node_word(tls, "min_version", words[min]);
 	if (max != 3)

@@ -179,8 +179,8 @@ static void crt_add_line(struct lb_node *tls, const struct lb_stmt *s, const cha
 		if (*(char *)filters.at[i] != '!')
 			lb_job_push(s->job, &names, filters.at[i]);
 		else
-			lb_remark_differs(s, "`crt-list`: the names with ! in %s are left out",
-					  list);
+			lb_remark_security(s, "`crt-list`: the names with ! in %s are left out",
+					   list);
 	crt_add(tls, s, words.at[0], &names);
 }
 

@@ -143,10 +143,10 @@ static struct lb_array frontend_split_ports(const struct lb_array *binds, const 
 		if (frontend_split_bind(&split, bind, cuts))
 			continue;
 		split.count = before;
-		lb_remark_differs(bind->s,
-				  "these ports are left out: each needs a rule of its own, and "
-				  "there are more than %d",
-				  PORTS_MAX);
+		lb_remark_outage(bind->s,
+				 "these ports are left out: each needs a rule of its own, and "
+				 "there are more than %d",
+				 PORTS_MAX);
 	}
 	return split;
 }

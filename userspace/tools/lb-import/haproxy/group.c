@@ -76,7 +76,7 @@ static void group_add_spare(struct lb_stmt *copy, const struct lb_stmt *first,
 				  "clients: there is only one level of backups",
 				  lb_stmt_word(first, 1), lb_stmt_word(spare, 1));
 	if (a != b && !(group_settings_within(a, b) && group_settings_within(b, a)))
-		lb_remark_differs(b,
+		lb_remark_routing(b,
 				  "the servers of %.60s become backups of %.60s, with its settings",
 				  lb_stmt_word(b, 1), lb_stmt_word(a, 1));
 	for (size_t i = 0; i < more.count; i++) {

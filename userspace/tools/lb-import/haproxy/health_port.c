@@ -407,7 +407,7 @@ static void health_account_for(const struct lb_stmt *proxy, bool probed)
 		if (lb_stmt_is(s, GUARDS) && probed)
 			lb_remark_security(s, "a health port answers every client");
 		else if (lb_stmt_is(s, "monitor-net") && strcmp(lb_stmt_word(s, 1), "0.0.0.0/0"))
-			lb_remark_differs(s, "clients outside this network now pass too");
+			lb_remark_security(s, "clients outside this network now pass too");
 		else if (lb_stmt_is(s, GUARDS "|" HARMLESS) ||
 			 (!probed && lb_stmt_is(s, "errorfile*|http-error")))
 			lb_remark_skip(s, NULL);

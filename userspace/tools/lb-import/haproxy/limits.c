@@ -67,8 +67,8 @@ static struct limit limits_of_bind(const struct lb_node *rule, struct limit abov
 		    !strchr(lb_stmt_word(s, 1), ','))
 			found = own;
 		else
-			lb_remark_differs(s, "the option `maxconn` is left out: all addresses of a "
-					     "rule share one limit");
+			lb_remark_timing(s, "the option `maxconn` is left out: all addresses of a "
+					    "rule share one limit");
 	}
 	return found;
 }
@@ -208,7 +208,7 @@ void lb_haproxy_server_limits(struct lb_node *pool, const struct lb_haproxy_use 
 	if (!limited)
 		return;
 	if (use->is_repeated)
-		lb_remark_differs(limited, "`maxconn` now holds for each rule and route by itself");
+		lb_remark_timing(limited, "`maxconn` now holds for each rule and route by itself");
 	s = lb_haproxy_timeout(use->backend, "queue", &ms)
 		    ?: lb_haproxy_timeout(use->backend, "connect", &ms);
 	lb_node_number(pool, "queue.max", QUEUE_MAX);

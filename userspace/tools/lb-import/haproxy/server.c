@@ -4,6 +4,8 @@
 
 #include "tools/lb-import/haproxy/tls.h"
 
+/* Without these options, which are not carried over, other servers get the clients. */
+#define ROUTING "observe|agent-*|non-stick|socks4|namespace"
 /* Options without a value. Each can be turned off by "no-". */
 #define FLAGS                                                                               \
 	"backup|check|check-ssl|check-send-proxy|disabled|enabled|send-proxy*|agent-check|" \
@@ -35,9 +37,9 @@ static void server_read_options(struct lb_array *options, const struct lb_stmt *
 		if (lb_word_among(o->name, HARMLESS) && !lb_word_among(o->name, CARRIED))
 			lb_remark_skip(s, o->name);
 		else if (!lb_word_among(o->name, CARRIED))
-			lb_remark_differs(s,
-					  "the option `%.60s` has no counterpart and is left out",
-					  o->name);
+			lb_remark(lb_word_among(o->name, ROUTING) ? LB_RANK_ROUTING : LB_RANK_OTHER,
+				  s, "the option `%.60s` has no counterpart and is left out",
+				  o->name);
 		lb_job_push(s->job, options, o);
 	}
 }
@@ -121,7 +123,7 @@ const struct lb_haproxy_option *lb_haproxy_common_option(const struct lb_array *
 	first = servers->at[0];
 	other = server_find_other(servers, list);
 	if (other)
-		lb_remark_differs(other->s,
+		lb_remark_routing(other->s,
 				  "`%.*s` holds for all servers together, so it is that of %s",
 				  (int)strcspn(list, "|*"), list, lb_stmt_word(first->s, 1));
 	return lb_haproxy_server_option(first, list);

@@ -95,6 +95,6 @@ void lb_haproxy_timeouts(struct lb_node *pool, const struct lb_haproxy_use *use,
 	if (!user)
 		return;
 	lb_node_time(pool, "timeouts.user_timeout_ms", lb_haproxy_time(user->s, user->value));
-	lb_remark_differs(user->s, "the option `tcp-ut` now also ends the connection of a client "
-				   "that acknowledges nothing for this time");
+	lb_remark_outage(user->s, "the option `tcp-ut` now also ends the connection of a client "
+				  "that acknowledges nothing for this time");
 }

@@ -293,7 +293,7 @@ static void server_write_name(struct lb_node *tls, const struct lb_haproxy_serve
 	bool of_client = sni && !name && lb_word_among(sni->value, "ssl_fc_sni|ssl_fc_sni,lower");
 
 	if (sni && !name && !of_client)
-		lb_remark_differs(sni->s, "`sni` must be str(NAME) or ssl_fc_sni; no name is sent");
+		lb_remark_outage(sni->s, "`sni` must be str(NAME) or ssl_fc_sni; no name is sent");
 	if (!name)
 		lb_node_word(tls, "send_name", of_client ? "client" : "none");
 	if (!name && verifies && host)

@@ -96,8 +96,9 @@ static void keepalived_listen_at(struct lb_node *rule, const struct lb_stmt *blo
 		lb_shared_listen(rule, s, host, port, false);
 		return;
 	}
-	lb_remark_differs(s, "programs of this host that listen at this address, such as sshd, now "
-			     "keep their ports");
+	lb_remark_security(s,
+			   "programs of this host that listen at this address, such as sshd, now "
+			   "keep their ports");
 	for (uint32_t first = 1, end; first <= UINT16_MAX; first = end + 1) {
 		end = (uint32_t)keepalived_next_taken(block, host, first);
 		if (end > first)

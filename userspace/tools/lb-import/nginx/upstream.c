@@ -97,7 +97,7 @@ static void upstream_add_server(struct upstream *u, const struct lb_stmt *s)
 					 "`max_conns` now holds for all workers together; without "
 					 "`zone`, each worker of nginx has this limit");
 		if (lb_stmt_use(s))
-			lb_remark_differs(
+			lb_remark_routing(
 				s, "`max_conns` now holds for each rule and route by itself");
 	}
 	u->has_backups |= lb_stmt_search(s, 2, "backup") != 0;
@@ -229,8 +229,8 @@ void lb_nginx_upstream(struct lb_node *pool, const struct lb_stmt *server, const
 	struct upstream u = {pool, server, .max_fails = 1, .fail_timeout_ms = 10 * LB_SECOND};
 
 	if (!block && !address) {
-		lb_remark_differs(s, "\"%.80s\" is no upstream, and no fixed host with a port",
-				  target);
+		lb_remark_outage(s, "\"%.80s\" is no upstream, and no fixed host with a port",
+				 target);
 		return;
 	}
 	if (!block)

@@ -67,7 +67,7 @@ void lb_nginx_set_file(struct lb_node *map, const char *path, const struct lb_st
 	if (!s)
 		return;
 	if (strchr(file, '$'))
-		lb_remark_differs(
+		lb_remark_outage(
 			s,
 			"a file name cannot have variables: list the files in `tls.certificates`");
 	lb_node_text(map, path, lb_source_beside(s->job, s->job->main_file, file))->from = s;
