@@ -114,7 +114,7 @@ static bool bind_takes_both_families(const struct lb_stmt *s)
 	       (lb_stmt_search(s, 2, "v4v6") || !lb_host_sysctl(s->job, "net/ipv6/bindv6only", 0));
 }
 
-/* At one address, the option lets the host lack it. At all, it serves only the firewall's TPROXY. */
+/* At one address, the option lets the host lack it. At all addresses, it serves only TPROXY. */
 static void bind_transparent(struct lb_node *rule, const struct lb_haproxy_bind *bind)
 {
 	const char *sysctl = strchr(bind->address.host, ':') ? "net/ipv6/ip_nonlocal_bind"
