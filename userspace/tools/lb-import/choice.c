@@ -47,6 +47,9 @@ const struct lb_choice *lb_choice_then(const struct lb_choice *choice,
 				       covers ? choice->when
 					      : lb_when_both(job, &choice->when, &inner->when),
 				       inner->value);
+			/* A remark about a rough case belongs where it has become so. */
+			if (c->when.is_rough)
+				c->from = inner->when.is_rough ? inner->from : choice->from;
 			*end = c;
 			end = &c->next;
 			if (covers)

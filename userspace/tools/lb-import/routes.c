@@ -158,6 +158,20 @@ static void routes_write_set(struct lb_node *node, const struct lb_when *m, bool
 			lb_node_word(node, "sends[]", kinds[i]);
 }
 
+/* `alpn` means the agreed protocol in a route that ends TLS, and an offered one in any other. */
+static void routes_check_alpn(const struct route *route, bool ends_tls)
+{
+	for (size_t i = 0; i < route->sets.count; i++) {
+		const struct lb_when *m = route->sets.at[i];
+
+		if (m->alpn.count && m->alpn_is_agreed != ends_tls)
+			lb_remark_routing(
+				route->first->from, "a protocol now counts here if %s",
+				ends_tls ? "the handshake agrees on it, not if it is offered"
+					 : "it is offered, not if the handshake agrees on it");
+	}
+}
+
 static void routes_write_one(struct lb_node *rule, const struct route *route,
 			     const struct lb_routes_writer *writer)
 {
@@ -168,7 +182,7 @@ static void routes_write_one(struct lb_node *rule, const struct route *route,
 	lb_output_name(node, c->value ? writer->name(c->value) : "refused");
 	for (size_t i = 0; i < route->sets.count; i++)
 		routes_write_set(route->sets.count > 1 ? lb_node_map(node, "match[]") : node,
-				 route->sets.at[i], lb_node_get(rule, "tls"));
+				 route->sets.at[i], writer->ends_tls);
 	if (c->value)
 		writer->fill(writer->context, node, c);
 	handshake = lb_node_get(node, "timeouts.handshake_ms");
@@ -181,14 +195,7 @@ static void routes_write_one(struct lb_node *rule, const struct route *route,
 			lb_node_move(node->last, NULL);
 		lb_node_word(node, "refuse", "true");
 	}
-	for (size_t i = 0; lb_node_get(node, "tls") && i < route->sets.count; i++) {
-		const struct lb_when *m = route->sets.at[i];
-
-		if (m->alpn.count && !m->alpn_is_agreed)
-			lb_remark_routing(c->from,
-					  "this route ends TLS, so it now takes a protocol "
-					  "only if the handshake agrees on it");
-	}
+	routes_check_alpn(route, writer->ends_tls || lb_node_get(node, "tls"));
 }
 
 void lb_routes_write(struct lb_node *rule, const struct lb_choice *choice,

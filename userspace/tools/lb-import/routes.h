@@ -13,6 +13,7 @@ struct lb_routes_writer {
 	/* Writes the backends and their settings into <pool>, which is the rule or a route. */
 	void (*fill)(void *context, struct lb_node *pool, const struct lb_choice *c);
 	void *context;
+	bool ends_tls;     /* the rule does, for all its routes */
 	bool needs_routes; /* because the rule has other settings than its one target */
 };
 

@@ -365,7 +365,9 @@ void lb_haproxy_routing(struct lb_node *rule, struct lb_haproxy_arrival arrival,
 		lb_choice_simplify(routing_frontend((struct step){&r, &arrival, .has_all = true}));
 
 	routing_check_watched(&r, choice);
-	lb_routes_write(rule, choice, &(struct lb_routes_writer){routing_name, routing_fill, &r});
+	lb_routes_write(rule, choice,
+			&(struct lb_routes_writer){routing_name, routing_fill, &r,
+						   lb_haproxy_ends_tls(&arrival)});
 	lb_haproxy_access_write(&r.guard);
 	if (r.delay && lb_node_get(rule, "routes"))
 		lb_shared_limit(rule, "timeouts.inspect_ms", r.delay,

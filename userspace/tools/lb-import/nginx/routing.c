@@ -301,7 +301,8 @@ void lb_nginx_routing(struct lb_node *rule, const struct lb_stmt *listen)
 		step.arrival.port = NULL;
 	choice = routing_listen(step, listen);
 	lb_routes_write(rule, choice,
-			&(struct lb_routes_writer){routing_name, routing_fill, &r, r.has_guests});
+			&(struct lb_routes_writer){routing_name, routing_fill, &r,
+						   lb_stmt_search(listen, 2, "ssl"), r.has_guests});
 	if (r.prereads)
 		lb_nginx_set_time(rule, "timeouts.inspect_ms", r.server, "preread_timeout",
 				  30 * LB_SECOND);
