@@ -36,8 +36,7 @@ const struct lb_choice *lb_choice_then(const struct lb_choice *choice,
 	const struct lb_choice *first = NULL, **end = &first;
 
 	for (; choice->next; choice = choice->next)
-		lb_choice_each(inner, then(context, choice))
-		{
+		lb_choice_each (inner, then(context, choice)) {
 			bool covers = lb_when_covers(job, &inner->when, &choice->when);
 			struct lb_choice *c;
 
@@ -74,8 +73,7 @@ static bool choice_is_needless(const struct lb_array *earlier, const struct lb_c
 {
 	struct lb_job *job = c->from->job;
 
-	lb_choice_each(other, later)
-	{
+	lb_choice_each (other, later) {
 		struct lb_when both;
 
 		if (other->value == c->value && lb_when_covers(job, &other->when, &c->when))
@@ -153,8 +151,7 @@ bool lb_choice_clients(const struct lb_choice *condition, struct lb_clients *ret
 	struct lb_job *job = condition->from->job;
 	struct lb_clients holds = {0}, fails = {0};
 
-	lb_choice_each(c, condition)
-	{
+	lb_choice_each (c, condition) {
 		struct lb_clients set = c->next ? c->when.clients : lb_clients_all(job);
 
 		if (!lb_when_is_of_clients(&c->when))
@@ -168,6 +165,8 @@ bool lb_choice_clients(const struct lb_choice *condition, struct lb_clients *ret
 
 const struct lb_choice *lb_choice_reads_data(const struct lb_choice *choice)
 {
-	lb_choice_each(c, choice) if (c->when.never_sends) return c;
+	lb_choice_each (c, choice)
+		if (c->when.never_sends)
+			return c;
 	return NULL;
 }

@@ -79,8 +79,7 @@ static struct lb_array routes_group(const struct lb_choice *choice)
 	size_t most = routes_most("names");
 	struct lb_array routes = {0};
 
-	lb_choice_each(c, choice)
-	{
+	lb_choice_each (c, choice) {
 		struct lb_when part = c->when;
 		size_t left = part.names.count;
 

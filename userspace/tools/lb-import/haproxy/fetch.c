@@ -329,23 +329,25 @@ static const struct lb_choice *fetch_destination(const struct fetch *f)
 				       : lb_clients_cover(job, lb_clients_tidy(job, set), own));
 }
 
-bool lb_haproxy_is_up(const struct lb_stmt *s, const struct lb_haproxy_arrival *arrival)
+bool lb_haproxy_is_up(const struct lb_stmt *s, const struct lb_array *servers,
+		      const struct lb_haproxy_arrival *arrival)
 {
-	struct lb_array servers = lb_haproxy_servers(lb_haproxy_group_backend(s));
 	bool is_up = false, can_fail = true;
 
-	for (size_t i = 0; i < servers.count; i++) {
-		const struct lb_haproxy_server *server = servers.at[i];
-		const struct lb_haproxy_option *state =
-			lb_haproxy_server_option(server, "disabled|enabled");
+	for (size_t i = 0; i < servers->count; i++) {
+		const struct lb_haproxy_server *server = servers->at[i];
+		const struct lb_haproxy_option *state;
 
-		if ((!s->is_block && server->s != s) || (state && !strcmp(state->name, "disabled")))
+		if (!s->is_block && server->s != s)
+			continue;
+		state = lb_haproxy_server_option(server, "disabled|enabled");
+		if (state && !strcmp(state->name, "disabled"))
 			continue;
 		is_up = true;
 		can_fail &= lb_haproxy_server_option(server, "check|track") != NULL;
 	}
 	/* A client that the server refuses gets another one too. */
-	can_fail |= !s->is_block && lb_haproxy_option(s->parent, "redispatch");
+	can_fail |= arrival->watched && !s->is_block && lb_haproxy_option(s->parent, "redispatch");
 	if (is_up && can_fail && arrival->watched)
 		lb_job_push(s->job, arrival->watched, s);
 	return is_up && s != arrival->down;
@@ -358,17 +360,20 @@ static const struct lb_choice *fetch_servers(const struct fetch *f)
 	const struct lb_stmt *backend =
 		name[0] ? lb_stmt_named(f->s->parent->parent, "backend|listen", name)
 			: f->s->parent;
-	size_t count = backend ? lb_haproxy_servers(backend).count : 0;
+	struct lb_array servers = backend ? lb_haproxy_servers(backend) : (struct lb_array){0};
+	size_t count = servers.count;
 
 	if (!count || lb_stmt_find(backend, "server-template"))
 		return NULL;
 	if (!strcmp(f->name, "srv_is_up"))
 		return count == 1 && !f->values.count
-			       ? lb_choice_truth(f->s, lb_haproxy_is_up(backend, f->arrival))
+			       ? lb_choice_truth(f->s,
+						 lb_haproxy_is_up(backend, &servers, f->arrival))
 			       : NULL;
 	if (!fetch_is_even(f, 1, count))
 		return NULL;
-	return lb_choice_truth(f->s, fetch_has_number(f, lb_haproxy_is_up(backend, f->arrival)));
+	return lb_choice_truth(
+		f->s, fetch_has_number(f, lb_haproxy_is_up(backend, &servers, f->arrival)));
 }
 
 /* `wait_end` holds at the latest when the rules are evaluated for the last time. */

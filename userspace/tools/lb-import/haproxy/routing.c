@@ -120,6 +120,24 @@ static const struct lb_choice *routing_add_spare(void *context, const struct lb_
 	return lb_choice_always(c->from, t);
 }
 
+static const struct lb_choice *routing_to_spare(void *context, const struct lb_choice *c)
+{
+	const struct failure *f = context;
+
+	return routing_to(f->step, f->usual->from, f->down, c->value == f->down ? NULL : c->value);
+}
+
+/* The failure of a server changes only the way of its own clients. */
+static const struct lb_choice *routing_replace_server(void *context, const struct lb_choice *c)
+{
+	const struct target *t = c->value;
+	struct failure *f = context;
+
+	f->usual = c;
+	return t->first == f->down ? lb_choice_then(f->instead, routing_to_spare, f)
+				   : lb_choice_always(c->from, t);
+}
+
 /* The targets that <read> finds in <proxy>, each with the spare that its failure would select. */
 static const struct lb_choice *routing_targets(
 	struct step *step, const struct lb_stmt *proxy,
@@ -139,13 +157,18 @@ static const struct lb_choice *routing_targets(
 		if (routing_has(&watched, i, f.down))
 			continue;
 		arrival.down = f.down;
-		f.instead = lb_choice_simplify(read(proxy, &arrival));
+		f.instead = read(proxy, &arrival);
+		if (!f.down->is_block) {
+			targets = lb_choice_then(targets, routing_replace_server, &f);
+			continue;
+		}
+		f.instead = lb_choice_simplify(f.instead);
 		step->r->pairs.count = 0;
 		targets = lb_choice_simplify(lb_choice_then(targets, routing_pairs, &f));
 		targets = lb_choice_simplify(lb_choice_then(targets, routing_add_spare, &f));
 	}
-	lb_choice_each(c, targets)
-	{
+	targets = lb_choice_simplify(targets);
+	lb_choice_each (c, targets) {
 		const struct target *t = c->value;
 
 		if (t && t->spare && routing_has(&watched, watched.count, t->spare))
@@ -344,8 +367,7 @@ static void routing_fill(void *context, struct lb_node *pool, const struct lb_ch
 static void routing_check_watched(const struct routing *r, const struct lb_choice *choice)
 {
 	for (size_t i = 0; i < r->watched.count; i++)
-		lb_choice_each(c, choice)
-		{
+		lb_choice_each (c, choice) {
 			const struct target *t = c->value;
 
 			if (t &&

@@ -42,8 +42,12 @@ const struct lb_choice *lb_haproxy_test(const struct lb_haproxy_test *test,
 bool lb_haproxy_test_waits(const struct lb_haproxy_test *test);
 /* Adds the lines of a file of patterns to <lines>, each as a struct lb_array of its words. */
 bool lb_haproxy_read_patterns(const struct lb_stmt *s, const char *path, struct lb_array *lines);
-/* Whether the state of <s>, a backend or a server, is up. It is watched if that can change. */
-bool lb_haproxy_is_up(const struct lb_stmt *s, const struct lb_haproxy_arrival *arrival);
+/*
+ * Whether <s>, a backend or a server, is up. It is watched if that can change. <servers> are those
+ * of the backend.
+ */
+bool lb_haproxy_is_up(const struct lb_stmt *s, const struct lb_array *servers,
+		      const struct lb_haproxy_arrival *arrival);
 
 /* --- haproxy/condition.c ---------------------------------------------------------------------- */
 

@@ -10,6 +10,7 @@ struct switching {
 	const struct lb_stmt *holder; /* the block that has the targets */
 	const char *keyword;          /* of a target */
 	const struct lb_stmt *fallback;
+	struct lb_array servers; /* for `use-server` */
 };
 
 /* A name like "pool_%[req.ssl_sni,lower,map(FILE,DEFAULT)]". */
@@ -180,7 +181,9 @@ static const struct lb_choice *switching_target(const struct switching *w, const
 	target = lb_stmt_named(w->holder, w->keyword, name);
 	if (!target)
 		lb_remark_routing(s, "this rule is left out: there is no server \"%.60s\"", name);
-	return target && lb_haproxy_is_up(target, w->arrival) ? lb_choice_always(s, target) : NULL;
+	return target && lb_haproxy_is_up(target, &w->servers, w->arrival)
+		       ? lb_choice_always(s, target)
+		       : NULL;
 }
 
 static const struct lb_choice *switching_read(const struct switching *w,
@@ -225,5 +228,7 @@ const struct lb_choice *lb_haproxy_use_server(const struct lb_stmt *backend,
 {
 	struct switching w = {arrival, backend, "server", backend};
 
+	if (lb_stmt_find(backend, "use-server"))
+		w.servers = lb_haproxy_servers(backend);
 	return switching_read(&w, backend, "use-server");
 }
