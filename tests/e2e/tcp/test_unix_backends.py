@@ -334,7 +334,9 @@ def test_nginx_on_its_socket_passes_checks_and_learns_the_client(net, daemon, ho
                   health_check={"protocol": "http", **CHECK})
     if original:
         (home / original).write_text(ORIGINALS[original].format(home=home, port=PORT))
-        ours = {**yaml.safe_load(run(IMPORTER, home / original).stdout), "acceleration": "relay"}
+        done = run(IMPORTER, home / original, check=False)
+        assert done.returncode == 2 and "the service does not see /tmp/" in done.stderr
+        ours = {**yaml.safe_load(done.stdout), "acceleration": "relay"}
     nginx = net.start(LB, "nginx", ["nginx", "-e", "stderr", "-c", home / "nginx.conf"], home)
     try:
         wait_until((home / "nginx.pid").exists, 10, lambda: nginx.stderr)

@@ -7,7 +7,7 @@
 #include "tools/lb-import/haproxy/haproxy.h"
 
 /* The service's unit has PrivateTmp= and ProtectHome=. */
-#define HIDDEN "/tmp/*|/var/tmp/*|/home*|/root*|/run/user/*"
+#define HIDDEN "/tmp/*|/var/tmp/*|/home/*|/root*|/run/user/*"
 
 const char *lb_unix_socket_at(const struct lb_stmt *s, const char *path)
 {
@@ -17,10 +17,10 @@ const char *lb_unix_socket_at(const struct lb_stmt *s, const char *path)
 		return NULL;
 	}
 	if (lb_word_among(path, HIDDEN))
-		lb_remark_note(s,
-			       "the service does not see %.120s: move the socket to /run, or "
-			       "change the unit as backends.md says under \"Unix sockets\"",
-			       path);
+		lb_remark_outage(s,
+				 "the service does not see %.120s: move the socket to /run, or "
+				 "change the unit as backends.md says under \"Unix sockets\"",
+				 path);
 	else
 		lb_remark_note(s, "the daemon's user must be allowed to write to %.120s", path);
 	return lb_job_print(s->job, LB_UNIX_PREFIX "%s", path);
