@@ -52,6 +52,16 @@ bool lb_pattern_overlaps(const char *a, const char *b)
 	       pattern_covers(p, q) || pattern_covers(q, p);
 }
 
+/*
+ * Whether the dot at <at>, which has no backslash and follows <text>, is meant as the one between
+ * two labels. Anywhere else it is meant as any character.
+ */
+static bool patterns_dot_is_literal(const struct lb_buffer *text, bool open_start, const char *at)
+{
+	return isalnum((unsigned char)at[1]) &&
+	       (text->size ? isalnum((unsigned char)text->text[text->size - 1]) : open_start);
+}
+
 /* A regular expression without choices: a fixed text, with anchors or ".*" around it or not. */
 static bool patterns_of_simple(const struct lb_stmt *s, const char *regex,
 			       struct lb_array *patterns)
@@ -61,12 +71,15 @@ static bool patterns_of_simple(const struct lb_stmt *s, const char *regex,
 	const char *at = regex + !open_start;
 
 	if (lb_word_after(at, ".*") || lb_word_after(at, ".+")) {
+		/* "**" may be empty, which only matters before a whole name. */
+		if (at[1] == '+' && isalnum((unsigned char)at[2]))
+			return false;
 		open_start = true;
 		at += 2;
 	}
-	for (; *at && !lb_word_among(at, "$|.+|.+$|.*$") && strcmp(at, ".*"); at++) {
-		if (*at == '.' && !text.size && !at[1])
-			break;
+	for (; *at && !lb_word_among(at, "$|.|.+|.+$|.*$") && strcmp(at, ".*"); at++) {
+		if (*at == '.' && !patterns_dot_is_literal(&text, open_start, at))
+			return false;
 		if (*at == '.')
 			lb_remark_note(s, "a dot without a backslash now matches only a dot");
 		if (*at == '\\' && at[1] && strchr(".-/", at[1]))
