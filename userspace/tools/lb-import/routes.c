@@ -50,6 +50,38 @@ static bool routes_take(struct route *route, const struct lb_when *when)
 	return true;
 }
 
+/* Whether route number <i> keeps its clients if it stands behind all later routes. */
+static bool routes_can_go_last(const struct lb_array *routes, size_t i)
+{
+	const struct route *route = routes->at[i];
+
+	while (++i < routes->count)
+		for (size_t j = 0; j < route->sets.count; j++)
+			if (routes_overlap(routes->at[i], route->sets.at[j]))
+				return false;
+	return true;
+}
+
+/* Adds <when> to the last route before number <i> that has <value>, which then becomes the last. */
+static bool routes_take_at_end(struct lb_array *routes, size_t i, const void *value,
+			       const struct lb_when *when)
+{
+	while (i--) {
+		struct route *route = routes->at[i];
+
+		lb_job_spend(route->first->from->job, 1);
+		if (route->first->value != value)
+			continue;
+		if (!routes_can_go_last(routes, i) || !routes_take(route, when))
+			return false;
+		memmove(&routes->at[i], &routes->at[i + 1],
+			(routes->count - i - 1) * sizeof(*routes->at));
+		routes->at[routes->count - 1] = route;
+		return true;
+	}
+	return false;
+}
+
 /* One route has one set of checks and limits, so a value gets as few routes as order allows. */
 static void routes_add(struct lb_array *routes, const struct lb_choice *c,
 		       const struct lb_when *when)
@@ -60,8 +92,11 @@ static void routes_add(struct lb_array *routes, const struct lb_choice *c,
 		route = routes->at[i];
 		if (route->first->value == c->value && routes_take(route, when))
 			return;
-		if (route->first->value != c->value && routes_overlap(route, when))
-			break;
+		if (route->first->value == c->value || !routes_overlap(route, when))
+			continue;
+		if (routes_take_at_end(routes, i, c->value, when))
+			return;
+		break;
 	}
 	if (c->next && routes->count + 1 >= routes_most(NULL)) {
 		lb_remark_routing(c->from, "this route is left out: a rule has space for %zu",
