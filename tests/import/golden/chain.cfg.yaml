@@ -107,10 +107,12 @@ rules:
 
   - name: hosts-6000-2
     listen: "192.0.2.7:6000"
+    nonlocal_bind: true
     backends:
       - {name: ssh, addr: "10.0.0.1:22"}
 
   - name: hosts-6001-2
     listen: "192.0.2.7:6001"
+    nonlocal_bind: true
     backends:
       - {name: ssh, addr: "10.0.0.1:22"}

@@ -39,6 +39,7 @@ rules:
       - {name: a, addr: "10.0.0.1"}
       - {name: b, addr: "10.0.0.2"}
     retries: 0
+    redispatch: false
 
   # original:44: differs: `server`: this server now gets only ports on which the rule listens, not
   #   any port that a PROXY header names [outage]

@@ -80,6 +80,14 @@ void lb_shared_listen(struct lb_node *rule, const struct lb_stmt *s, const char 
 				      host, ports);
 }
 
+bool lb_shared_has_range(const struct lb_node *rule)
+{
+	lb_node_each (address, lb_node_get(rule, "listen"))
+		if (strchr(strrchr(address->text, ':') ?: "", '-'))
+			return true;
+	return false;
+}
+
 void lb_shared_fast_open(const struct lb_stmt *s, const char *option)
 {
 	if (lb_host_sysctl(s->job, "net/ipv4/tcp_fastopen", 1) & FAST_OPEN_SERVER)

@@ -18,6 +18,9 @@ struct lb_node *lb_shared_set_address(struct lb_node *map, const char *path,
 /* Adds a listening address. <host> may be "*". <dual>: "::" also takes IPv4 clients. */
 void lb_shared_listen(struct lb_node *rule, const struct lb_stmt *s, const char *host,
 		      const char *ports, bool dual);
+/* Whether <rule> listens on a range of ports. */
+bool lb_shared_has_range(const struct lb_node *rule);
+
 /* Accounts for the <option> of <s> that turns TCP Fast Open on, if the host allows it. */
 void lb_shared_fast_open(const struct lb_stmt *s, const char *option);
 /* Adds a backend with its address, and returns its mapping. */

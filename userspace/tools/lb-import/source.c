@@ -139,6 +139,16 @@ const char *lb_source_beside(struct lb_job *job, const char *beside, const char 
 	return lb_job_print(job, "%.*s/%s", (int)(slash - beside), beside, path);
 }
 
+const char *lb_source_absolute(struct lb_job *job, const char *path)
+{
+	char folder[PATH_MAX];
+
+	if (path[0] == '/' || job->isolated || access(path, F_OK) ||
+	    !getcwd(folder, sizeof(folder)))
+		return path;
+	return lb_job_print(job, "%s/%s", folder[1] ? folder : "", path);
+}
+
 static bool source_is(const char *path, mode_t type)
 {
 	struct stat st;

@@ -39,6 +39,9 @@ bool lb_source_is_missing(const struct lb_job *job, const char *path);
 struct lb_array lb_source_glob(const struct lb_stmt *s, const char *pattern);
 /* <path> as seen from the folder of the file <beside>. */
 const char *lb_source_beside(struct lb_job *job, const char *beside, const char *path);
+/* <path> from the root on, if it exists: the daemon has another working directory. */
+const char *lb_source_absolute(struct lb_job *job, const char *path);
+
 /*
  * The files that the statement <s> in <includer> names by <pattern>, as struct lb_source. A file
  * that is missing is a difference. A circle ends the job. <includer> may be NULL.

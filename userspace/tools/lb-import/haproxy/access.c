@@ -22,6 +22,7 @@ struct list {
 	struct lb_array rules;    /* their statements */
 	struct lb_array verdicts; /* struct verdict, for what the guard has not taken */
 	bool has_accepted;        /* some clients skip the rules that follow */
+	bool reads_data;          /* one of the rules so far does */
 	bool reads_more;          /* than the address, so access lists cannot go on */
 };
 
@@ -81,6 +82,27 @@ static const struct lb_stmt *access_tracker(const struct list *l, const struct l
 	return NULL;
 }
 
+/* Whether some clients do not reach the rule <track>, or do not meet its condition. */
+static bool access_tracks_only_some(const struct list *l, const struct lb_stmt *track)
+{
+	struct lb_array rules = access_rules(
+		l->proxy, lb_job_print(track->job, "tcp-request %s", lb_stmt_word(track, 1)));
+
+	for (size_t i = 0; i < rules.count && rules.at[i] != track; i++)
+		if (access_does(rules.at[i], "accept"))
+			return true;
+	return lb_stmt_search(track, 1, "if|unless");
+}
+
+/* Whether <fetch> names a table, and that is another one than <table>. */
+static bool access_reads_other_table(const char *fetch, const struct lb_stmt *table)
+{
+	struct lb_array words = lb_word_split(table->job, fetch, "(,)");
+	size_t at = lb_word_after(fetch, "sc_") ? 2 : 1;
+
+	return at < words.count && strcmp(words.at[at], lb_stmt_word(table->parent, 1));
+}
+
 /* Sets the number <path>, unless it has a lower one already. */
 static void access_lower(struct lb_node *rule, const char *path, const struct lb_stmt *s,
 			 uint64_t limit)
@@ -132,7 +154,8 @@ static bool access_limit(struct list *l, const struct lb_stmt *s, const struct l
 	/* A rule before the tracking one does not count the client's new connection. */
 	limit = lb_stmt_number(t->s, t->values.at[1]) + !is_tracked;
 	limit -= limit && !strcmp(t->values.at[0], "ge");
-	if (strcmp(lb_stmt_word(track, 3), "src") || !limit || !table)
+	if (strcmp(lb_stmt_word(track, 3), "src") || !limit || !table ||
+	    access_reads_other_table(t->fetch, table))
 		return false;
 	if (!is_tracked && t->fetch[1] == 'c') {
 		lb_remark_note(s, "this limit is left out: no earlier rule tracks its counter");
@@ -147,7 +170,7 @@ static bool access_limit(struct list *l, const struct lb_stmt *s, const struct l
 	l->guard->table = table;
 	if (lb_haproxy_value(table, "peers")[0])
 		lb_remark_security(table, "the counters are not shared with peers");
-	if (l->has_accepted || lb_stmt_search(track, 1, "if|unless"))
+	if (l->has_accepted || access_tracks_only_some(l, track))
 		lb_remark_outage(s, "this limit now applies to all clients");
 	if (strcmp(counter, "conn_cur"))
 		return access_rate(l->guard->rule, s, strstr(lb_stmt_rest(table, 1), counter),
@@ -255,6 +278,30 @@ static bool access_is_wait_end(const struct lb_haproxy_test *t)
 	return !strcmp(t->fetch, "wait_end");
 }
 
+static bool access_reads_data(const struct lb_haproxy_test *t)
+{
+	return lb_word_among(t->fetch, "req.*|req_*|payload*");
+}
+
+static bool access_reads_address(const struct lb_haproxy_test *t)
+{
+	return !strcmp(t->fetch, "src");
+}
+
+/* Names the conditions that mean something else at their place than in a route. */
+static void access_check_place(const struct list *l, const struct lb_haproxy_condition *c)
+{
+	const struct lb_stmt *s = c->s;
+
+	if (!lb_stmt_is(s, "tcp-request content") && lb_haproxy_condition_has(c, access_reads_data))
+		lb_remark_security(s, "this rule now sees the client's data, which HAProxy has "
+				      "not yet read at this point");
+	if (l->arrival->link && lb_stmt_is(s, "tcp-request connection") &&
+	    lb_haproxy_condition_has(c, access_reads_address))
+		lb_remark_security(s, "this rule now sees the client's address, which HAProxy "
+				      "learns only later from the PROXY header");
+}
+
 /* Translates the rule with number <i>. False: the rules that follow are done too. */
 static bool access_rule(struct list *l, size_t i)
 {
@@ -269,11 +316,15 @@ static bool access_rule(struct list *l, size_t i)
 	if (!accept && !access_does(s, REJECT))
 		return true;
 	c = lb_haproxy_condition(s);
-	if (accept && l->rules.count == 1 && lb_haproxy_condition_has(&c, access_is_wait_end))
+	/* Behind tests of the data, WAIT_END is for silent clients. Otherwise it is a tarpit. */
+	l->reads_data |= lb_haproxy_condition_has(&c, access_reads_data);
+	if (!l->reads_data && lb_haproxy_condition_has(&c, access_is_wait_end) &&
+	    lb_haproxy_inspect_delay(l->proxy))
 		lb_remark_timing(s, "clients are no longer held back for `inspect-delay`");
 	/* An `accept` only matters if a rule follows that could refuse. */
 	if (accept && !access_next(l, i, REJECT))
 		return true;
+	access_check_place(l, &c);
 	if (l->guard && !c.negated && accept && access_take_file(l, i, &c))
 		return false;
 	if (l->guard && !c.negated && !accept)

@@ -105,8 +105,6 @@ static bool backend_keeps_name(const struct lb_stmt *s, const char *target)
 static void backend_add_server(struct backend *b, struct lb_haproxy_server *server)
 {
 	const struct lb_haproxy_option *weight = lb_haproxy_server_option(server, "weight");
-	const struct lb_haproxy_option *state =
-		lb_haproxy_server_option(server, "disabled|enabled");
 	uint64_t share = weight ? lb_stmt_number(weight->s, weight->value) : 1;
 	const struct lb_stmt *s = server->s;
 	const char *target = backend_target(b, server);
@@ -122,11 +120,29 @@ static void backend_add_server(struct backend *b, struct lb_haproxy_server *serv
 	lb_node_number(server->node, "weight", share ?: 1);
 	if (backup)
 		lb_node_word(server->node, "backup", "true");
-	if (!share || (state && !strcmp(state->name, "disabled")))
+	if (!share || lb_haproxy_server_is_disabled(server))
 		lb_node_word(server->node, "drain", "true");
 	lb_job_push(s->job, &b->servers, server);
 	if (!backup)
 		lb_job_push(s->job, &b->regular, server);
+}
+
+static bool backend_is_checked(const struct lb_haproxy_server *server)
+{
+	return lb_haproxy_server_option(server, "check|track");
+}
+
+/* HAProxy takes a server out of service whose name has gone. Here only a check does that. */
+static void backend_check_stale_names(const struct backend *b, const struct lb_array *named)
+{
+	for (size_t i = 0; i < named->count && b->servers.count > 1; i++) {
+		const struct lb_haproxy_server *server = named->at[i];
+
+		if (!backend_is_checked(server))
+			lb_remark_routing(server->s,
+					  "without `check`, this server now keeps its clients and "
+					  "its last address when its name no longer resolves");
+	}
 }
 
 static void backend_resolve(struct backend *b)
@@ -164,6 +180,7 @@ static void backend_resolve(struct backend *b)
 		uint64_t ms = every ? lb_haproxy_time(every, lb_stmt_word(every, 2)) : 0;
 
 		lb_node_time(b->pool, "resolve.interval_ms", ms > LB_SECOND ? ms : LB_SECOND);
+		backend_check_stale_names(b, &named);
 	}
 	if (templates)
 		lb_node_word(b->pool, "resolve.addresses", "all");
@@ -237,21 +254,41 @@ static bool backend_shares_table(const struct backend *b)
 	return false;
 }
 
+/* Whether <key> of a `stick` is the same for all clients, so that they share one server. */
+static bool backend_key_is_fixed(const struct backend *b, const char *key)
+{
+	return !strchr(key, ',') &&
+	       (lb_word_among(key, "dst|int(*|str(*|always_true") ||
+		(b->use->port && !b->use->is_repeated && !strcmp(key, "dst_port")));
+}
+
+/* The number of bits in <key> if it is like "src,ipmask(24)", or else 0. */
+static uint64_t backend_key_bits(const char *key)
+{
+	const char *at = lb_word_after(key, "src,ipmask(");
+	uint64_t bits;
+
+	return at && lb_word_digits(&at, &bits) && !strcmp(at, ")") ? bits : 0;
+}
+
 static void backend_stick_by(struct backend *b, const struct lb_stmt *s,
 			     const struct lb_stmt *table)
 {
 	const char *expire = lb_haproxy_value(table, "expire");
 	uint64_t size = backend_size(table, lb_haproxy_value(table, "size"));
+	uint64_t bits = backend_key_bits(lb_stmt_word(s, 2));
 	struct lb_node *sticky = lb_node_map(b->pool, "sticky");
 
 	sticky->from = s;
 	lb_shared_limit(sticky, "ttl_ms", table,
 			expire[0] ? lb_haproxy_time(table, expire) : 365 * LB_DAY, 365 * LB_DAY);
-	if (!strcmp(lb_stmt_word(s, 2), "dst")) {
+	if (backend_key_is_fixed(b, lb_stmt_word(s, 2))) {
 		lb_node_number(sticky, "ipv4_prefix", 0);
 		lb_node_number(sticky, "ipv6_prefix", 0);
 	} else {
 		lb_node_number(sticky, "max_clients", size < 4000000 ? size : 4000000);
+		if (bits)
+			lb_node_number(sticky, "ipv4_prefix", bits);
 		if (!strcmp(lb_haproxy_value(table, "type"), "ipv6"))
 			lb_node_number(sticky, "ipv6_prefix", 128);
 	}
@@ -269,7 +306,7 @@ static void backend_stick_by(struct backend *b, const struct lb_stmt *s,
 static void backend_stick(struct backend *b)
 {
 	lb_stmt_each (s, b->s) {
-		const char *owner = lb_haproxy_value(s, "table");
+		const char *owner = lb_haproxy_value(s, "table"), *key = lb_stmt_word(s, 2);
 		const struct lb_stmt *table;
 
 		if (!lb_stmt_is(s, "stick"))
@@ -281,7 +318,9 @@ static void backend_stick(struct backend *b)
 		if (backend_has_no_choice(b) ||
 		    (!owner[0] && !backend_stores_and_matches(b) && !backend_shares_table(b)))
 			lb_remark_skip(s, NULL);
-		else if (table && lb_word_among(lb_stmt_word(s, 2), "src|dst") &&
+		else if (table &&
+			 (!strcmp(key, "src") || backend_key_bits(key) ||
+			  backend_key_is_fixed(b, key)) &&
 			 lb_stmt_is(s, "stick on|stick match|stick store-request") &&
 			 !lb_stmt_search(s, 3, "if|unless"))
 			backend_stick_by(b, s, table);
@@ -294,12 +333,9 @@ static void backend_stick(struct backend *b)
 /* Whether a server gets the client's port of a range. No retry follows then: config/portless.h. */
 static bool backend_serves_range(const struct backend *b)
 {
-	const struct lb_node *listen = lb_node_get(b->s->job->rule, "listen");
+	bool range = lb_shared_has_range(b->s->job->rule);
 	struct lb_haproxy_address a;
-	bool range = false;
 
-	lb_node_each (address, listen)
-		range |= strchr(strrchr(address->text, ':') ?: "", '-') != NULL;
 	for (size_t i = 0; range && i < b->servers.count; i++) {
 		const struct lb_haproxy_server *server = b->servers.at[i];
 
@@ -319,24 +355,64 @@ static bool backend_is_static(const struct backend *b)
 		!lb_stmt_is(lb_stmt_setting(b->s, "hash-type"), "hash-type consistent"));
 }
 
-/*
- * A sticky or hashed client retries its own server until `option redispatch` lets it go, by default
- * at its last retry. The hash of a fixed table leads to the same server again.
- */
+/* How many <retries> go to a client's own server. By default <redispatch> leaves out the last. */
+static uint64_t backend_count_own_retries(const struct lb_stmt *redispatch, uint64_t retries)
+{
+	const char *interval = lb_stmt_word(redispatch, 2),
+		   *from_end = lb_word_after(interval, "-");
+	uint64_t n = interval[0] ? lb_stmt_number(redispatch, from_end ?: interval) : 1;
+
+	return interval[0] && !from_end ? MIN(n - 1, retries) : retries - MIN(n, retries);
+}
+
+/* A sticky or hashed client has a server of its own. The hash of a fixed table always finds it. */
 static void backend_own_retries(struct backend *b, const struct lb_stmt *redispatch,
 				uint64_t retries)
 {
 	const struct lb_node *balance = lb_node_get(b->pool, "balance");
 	bool hashes = balance && !strcmp(balance->text, "source_hash");
-	const char *interval = lb_stmt_word(redispatch, 2),
-		   *from_end = lb_word_after(interval, "-");
-	uint64_t n = interval[0] ? lb_stmt_number(redispatch, from_end ?: interval) : 1;
-	uint64_t own = interval[0] && !from_end ? MIN(n - 1, retries) : retries - MIN(n, retries);
+	uint64_t own = hashes && backend_is_static(b)
+			       ? retries
+			       : backend_count_own_retries(redispatch, retries);
 
-	if (hashes && backend_is_static(b))
-		own = retries;
 	if (own && (hashes || lb_node_get(b->pool, "sticky")))
 		lb_node_number(b->pool, "affinity_retries", own)->from = redispatch;
+}
+
+/* So has a client of `use-server`. The others are its backups, and get one try at the end. */
+static void backend_retry_spare(struct backend *b, const struct lb_stmt *redispatch,
+				uint64_t retries)
+{
+	uint64_t own = backend_count_own_retries(redispatch, retries);
+
+	lb_node_number(b->pool, "retries", own);
+	if (own + 1 != retries)
+		lb_remark_routing(redispatch, "without `check`, a client of `use-server` now gets "
+					      "exactly one try at another server");
+}
+
+/*
+ * Without checks, HAProxy uses a backup only while no other server is in service. Ours would also
+ * get the clients that the others refuse, unless it drains.
+ */
+static void backend_drain_backups(struct backend *b)
+{
+	bool serves = false;
+
+	for (size_t i = 0; i < b->regular.count; i++) {
+		const struct lb_haproxy_server *server = b->regular.at[i];
+
+		serves |= !lb_node_get(server->node, "drain");
+	}
+	for (size_t i = 0; serves && i < b->servers.count; i++) {
+		const struct lb_haproxy_server *server = b->servers.at[i];
+
+		if (!lb_node_get(server->node, "backup"))
+			continue;
+		lb_node_word(server->node, "drain", "true");
+		lb_remark_note(server->s, "this backup drains: HAProxy never uses it either, as no "
+					  "server has a check");
+	}
 }
 
 static void backend_retries(struct backend *b)
@@ -353,20 +429,22 @@ static void backend_retries(struct backend *b)
 		lb_remark_outage(s, "`retries` can be at most %d", RETRIES_MAX);
 	retries = MIN(retries, RETRIES_MAX);
 	lb_node_number(b->pool, "retries", retries);
-	if (!redispatch || lb_stmt_is(redispatch, "option redispatch 0")) {
+	if (!retries || !redispatch || lb_stmt_is(redispatch, "option redispatch 0")) {
 		lb_node_word(b->pool, "redispatch", "false");
 		return;
 	}
 	backend_own_retries(b, redispatch, retries);
-	if (retries && b->servers.count > 1 && backend_serves_range(b))
+	if (b->servers.count > 1 && backend_serves_range(b))
 		lb_remark_outage(redispatch,
 				 "at a port of a range, a client gets no other server when one "
 				 "without a port fails; list the ports one by one in `listen` to "
 				 "get that");
-	if (b->regular.count < b->servers.count && !lb_node_get(b->pool, "health_check"))
-		lb_remark_routing(b->s,
-				  "a backup now gets the clients that the other servers refuse; "
-				  "without checks, HAProxy never uses it");
+	if (lb_node_get(b->pool, "health_check"))
+		return;
+	if (b->use->has_spare)
+		backend_retry_spare(b, redispatch, retries);
+	else
+		backend_drain_backups(b);
 }
 
 static void backend_source(struct backend *b)

@@ -56,10 +56,8 @@ static const struct lb_haproxy_server *check_follow_tracks(const struct lb_hapro
 
 	for (int i = 0; server && i < TRACKS_MAX; i++) {
 		const struct lb_haproxy_option *track = lb_haproxy_server_option(server, "track");
-		const struct lb_haproxy_option *state =
-			lb_haproxy_server_option(server, "disabled|enabled");
 
-		if (i && state && !strcmp(state->name, "disabled"))
+		if (i && lb_haproxy_server_is_disabled(server))
 			lb_node_word(own->node, "drain", "true");
 		if (!track && lb_haproxy_server_option(server, "check"))
 			return server;

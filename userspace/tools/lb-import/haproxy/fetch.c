@@ -290,13 +290,20 @@ static const struct lb_choice *fetch_http(const struct fetch *f)
 	return lb_choice_test(f->s, m);
 }
 
+/* HAProxy looks an IPv4 address up as ::ffff:A.B.C.D too, so a network like ::/8 has them all. */
 static bool fetch_addresses(const struct fetch *f, struct lb_clients *set)
 {
+	struct lb_job *job = f->s->job;
+	struct lb_clients around_mapped = {0};
+
 	for (size_t i = 0; i < f->values.count; i++)
-		if (!lb_clients_add(f->s->job, set,
+		if (!lb_clients_add(job, set,
 				    strcmp(f->values.at[i], "localhost") ? f->values.at[i]
 									 : "127.0.0.1"))
 			return false;
+	lb_clients_add(job, &around_mapped, "::fffe:0:0/95");
+	if (lb_clients_cover(job, lb_clients_tidy(job, *set), around_mapped))
+		lb_clients_add(job, set, "0.0.0.0/0");
 	return lb_word_among(f->method, "|ip");
 }
 
@@ -336,12 +343,8 @@ bool lb_haproxy_is_up(const struct lb_stmt *s, const struct lb_array *servers,
 
 	for (size_t i = 0; i < servers->count; i++) {
 		const struct lb_haproxy_server *server = servers->at[i];
-		const struct lb_haproxy_option *state;
 
-		if (!s->is_block && server->s != s)
-			continue;
-		state = lb_haproxy_server_option(server, "disabled|enabled");
-		if (state && !strcmp(state->name, "disabled"))
+		if ((!s->is_block && server->s != s) || lb_haproxy_server_is_disabled(server))
 			continue;
 		is_up = true;
 		can_fail &= lb_haproxy_server_option(server, "check|track") != NULL;

@@ -25,6 +25,8 @@ static void frontend_fill_rule(struct frontend *f, const struct lb_haproxy_bind 
 {
 	struct lb_haproxy_arrival arrival = {f->s, bind->s, f->host, f->port_number};
 
+	if (bind->is_part)
+		lb_node_word(f->rule, "nonlocal_bind", "true");
 	lb_haproxy_bind_options(f->rule, bind);
 	arrival.has_header = lb_node_get(f->rule, "accept_proxy_protocol");
 	lb_haproxy_routing(f->rule, arrival, f->port, f->used);
@@ -33,7 +35,6 @@ static void frontend_fill_rule(struct frontend *f, const struct lb_haproxy_bind 
 		lb_node_move(f->rule, NULL);
 		lb_remark_outage(f->s, "%s is left out: no client of it reaches a server",
 				 lb_stmt_word(f->s, 1));
-		return;
 	}
 }
 
@@ -166,6 +167,7 @@ static void frontend_add_host(struct lb_array *split, const struct lb_haproxy_bi
 			return;
 	}
 	*part = *bind;
+	part->is_part = host != bind->address.host;
 	part->address.host = host;
 	part->kind = lb_job_print(job, "%s %s", host, bind->kind);
 	lb_job_push(job, split, part);

@@ -184,7 +184,7 @@ void lb_haproxy_translate(const struct lb_stmt *root)
 		size_t before = rules ? rules->count : 0;
 
 		if (!lb_stmt_is(s, "frontend|listen") || lb_haproxy_is_health_port(s) ||
-		    lb_stmt_is(lb_stmt_setting(s, "disabled|enabled"), "disabled"))
+		    lb_haproxy_is_disabled(s))
 			continue;
 		lb_haproxy_frontend(s, &used);
 		rules = lb_node_get(job->root, "rules");

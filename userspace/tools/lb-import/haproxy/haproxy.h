@@ -36,6 +36,7 @@ const struct lb_stmt *lb_haproxy_global(const struct lb_stmt *s, const char *lis
 /* <path> with the folder that the statement <base> of `global` (may be "") names. */
 const char *lb_haproxy_path(const struct lb_stmt *s, const char *base, const char *path);
 bool lb_haproxy_is_http(const struct lb_stmt *proxy);
+bool lb_haproxy_is_disabled(const struct lb_stmt *proxy);
 
 struct lb_haproxy_address {
 	const char *host; /* without brackets; with variables, it may have the port too */
@@ -64,6 +65,8 @@ struct lb_array lb_haproxy_servers(const struct lb_stmt *backend);
 /* The last of the options in <list>; NULL if there is none, or "no-" has turned it off. */
 const struct lb_haproxy_option *lb_haproxy_server_option(const struct lb_haproxy_server *server,
 							 const char *list);
+bool lb_haproxy_server_is_disabled(const struct lb_haproxy_server *server);
+
 /* That option of the first server, for a key of the whole rule. Other values are differences. */
 const struct lb_haproxy_option *lb_haproxy_common_option(const struct lb_array *servers,
 							 const char *list);
@@ -80,6 +83,7 @@ struct lb_haproxy_use {
 	const char *port; /* to which the client has connected; NULL: not known */
 	bool is_sni_route;
 	bool is_repeated; /* another rule or route has this backend too */
+	bool has_spare;   /* its backups are the servers that a later rule selects */
 };
 
 void lb_haproxy_check(struct lb_node *pool, const struct lb_haproxy_use *use,
@@ -98,6 +102,7 @@ struct lb_haproxy_bind {
 	struct lb_haproxy_address address;
 	const char *kind;               /* binds of one kind can share a rule */
 	uint16_t first_port, last_port; /* 0: variables hide them */
+	bool is_part; /* one address of a socket for all, which the host need not have */
 };
 
 /* The addresses of <frontend>, as struct lb_haproxy_bind. */

@@ -88,8 +88,7 @@ bool lb_haproxy_is_health_port(const struct lb_stmt *s)
 {
 	struct lb_array proxies;
 
-	if (!lb_stmt_is(s, "frontend|listen") ||
-	    lb_stmt_is(lb_stmt_setting(s, "disabled|enabled"), "disabled"))
+	if (!lb_stmt_is(s, "frontend|listen") || lb_haproxy_is_disabled(s))
 		return false;
 	proxies = health_proxies(s);
 	for (size_t i = 0; i < proxies.count; i++)

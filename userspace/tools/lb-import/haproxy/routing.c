@@ -220,11 +220,29 @@ static void routing_account_for(struct routing *r, const struct lb_stmt *proxy)
 	lb_job_push(proxy->job, r->used, proxy);
 }
 
+/* The limits between a frontend and the one behind its <bind> have no place in a route. */
+static void routing_name_limits(const struct lb_array *servers, const struct lb_stmt *bind)
+{
+	const struct lb_stmt *s =
+		lb_stmt_search(bind, 2, "maxconn") ? bind : lb_stmt_find(bind->parent, "maxconn");
+
+	if (s)
+		lb_remark_timing(s, "`maxconn` is left out: its frontend is now a route");
+	for (size_t i = 0; i < servers->count; i++) {
+		const struct lb_haproxy_server *server = servers->at[i];
+		const struct lb_haproxy_option *o = lb_haproxy_server_option(server, "maxconn");
+
+		if (o && o->s == server->s)
+			lb_remark_timing(o->s, "`maxconn` is left out: this server is now a route");
+	}
+}
+
 /* Lets the clients of <t> arrive at <bind>, the socket that its servers connect to. */
 static const struct lb_choice *routing_follow(struct step step, const struct target *t,
 					      const struct lb_stmt *bind)
 {
 	struct lb_haproxy_arrival inner;
+	struct lb_array servers = lb_haproxy_servers(lb_haproxy_group_backend(t->first));
 	bool ends_tls = lb_haproxy_ends_tls(step.arrival);
 
 	if (step.links++ == LINKS_MAX || t->spare || ends_tls) {
@@ -234,6 +252,9 @@ static const struct lb_choice *routing_follow(struct step step, const struct tar
 					    : "too many frontends stand before it");
 		return lb_choice_always(bind, NULL);
 	}
+	if (lb_haproxy_is_disabled(bind->parent) ||
+	    !lb_haproxy_is_up(t->first, &servers, step.arrival))
+		return lb_choice_always(bind, NULL);
 	memcpy(&inner, step.arrival, sizeof(inner));
 	inner.link = lb_haproxy_group_backend(t->first);
 	inner.outer = inner.frontend;
@@ -246,9 +267,7 @@ static const struct lb_choice *routing_follow(struct step step, const struct tar
 	lb_haproxy_bind_account_for(bind);
 	lb_remark_note(bind, "this unix socket is gone: the rule before it does the work of its "
 			     "frontend");
-	if (lb_stmt_find(inner.frontend, "maxconn"))
-		lb_remark_differs(lb_stmt_find(inner.frontend, "maxconn"),
-				  "this limit is left out: its frontend is now a route");
+	routing_name_limits(&servers, bind);
 	return routing_frontend(step);
 }
 
@@ -277,7 +296,7 @@ static const struct lb_choice *routing_backend(void *context, const struct lb_ch
 	const struct lb_choice *refused = lb_choice_always(c->from, NULL), *servers;
 	const struct lb_choice *admits = lb_choice_truth(c->from, true);
 
-	if (!t || lb_stmt_find(t->first, "disabled"))
+	if (!t || lb_haproxy_is_disabled(t->first))
 		return refused;
 	if (!lb_stmt_find(t->first, "server|server-template")) {
 		routing_account_for(step.r, t->first);
@@ -346,6 +365,7 @@ static void routing_fill(void *context, struct lb_node *pool, const struct lb_ch
 		.backend = lb_haproxy_group(t->first, t->spare, c->from),
 		.port = r->port,
 		.is_sni_route = pool != r->guard.rule,
+		.has_spare = t->spare,
 		.is_repeated = routing_has(r->used, r->used->count, backend),
 	};
 

@@ -92,6 +92,13 @@ const struct lb_haproxy_option *lb_haproxy_server_option(const struct lb_haproxy
 	return NULL;
 }
 
+bool lb_haproxy_server_is_disabled(const struct lb_haproxy_server *server)
+{
+	const struct lb_haproxy_option *o = lb_haproxy_server_option(server, "disabled|enabled");
+
+	return o && !strcmp(o->name, "disabled");
+}
+
 /* The first server that has another value than the first one of all, or NULL. */
 static const struct lb_haproxy_server *server_find_other(const struct lb_array *servers,
 							 const char *list)

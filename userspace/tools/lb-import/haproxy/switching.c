@@ -51,6 +51,8 @@ static bool switching_put_first(struct computed *c, const struct lb_haproxy_test
 		lb_stmt_named(c->w->holder, c->w->keyword,
 			      lb_job_print(test->s->job, "%s%s%s", c->before, name, c->behind));
 
+	if (target && !target->is_block && !lb_haproxy_is_up(target, &c->w->servers, c->w->arrival))
+		target = NULL;
 	if (holds)
 		c->choice = lb_choice_if(holds, lb_choice_always(test->s, target ?: c->w->fallback),
 					 c->choice);

@@ -80,13 +80,19 @@ const char *lb_haproxy_path(const struct lb_stmt *s, const char *base, const cha
 {
 	const struct lb_stmt *folder = path[0] == '/' ? NULL : lb_haproxy_global(s, base);
 
-	return haproxy_default_path(
-		s, folder ? lb_job_print(s->job, "%s/%s", lb_stmt_word(folder, 1), path) : path);
+	if (folder)
+		path = lb_job_print(s->job, "%s/%s", lb_stmt_word(folder, 1), path);
+	return lb_source_absolute(s->job, haproxy_default_path(s, path));
 }
 
 bool lb_haproxy_is_http(const struct lb_stmt *proxy)
 {
 	return lb_stmt_is(lb_stmt_setting(proxy, "mode"), "mode http");
+}
+
+bool lb_haproxy_is_disabled(const struct lb_stmt *proxy)
+{
+	return lb_stmt_is(lb_stmt_setting(proxy, "disabled|enabled"), "disabled");
 }
 
 /* In an address, HAProxy expands $NAME and ${NAME} also outside of double quotes. */
