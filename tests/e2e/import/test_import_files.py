@@ -48,7 +48,7 @@ def test_a_file_to_include_has_no_defaults(importer):
     assert list(alone) == ["rules"] and [r["retries"] for r in alone["rules"]] == [3, 3]
 
 
-def test_names_and_certificates_come_from_the_files_that_haproxy_reads(importer):
+def test_names_and_certificates_come_from_the_files_that_haproxy_reads(importer, tmp_path):
     done = importer({"h.cfg": "frontend f\n bind :443\n tcp-request inspect-delay 1s\n"
                               " tcp-request content accept if { req.ssl_hello_type 1 }\n"
                               " use_backend a if { req.ssl_sni -f names }\n"
@@ -57,17 +57,24 @@ def test_names_and_certificates_come_from_the_files_that_haproxy_reads(importer)
                      "certs/b.pem": "", "certs/a.pem": "", "certs/a.pem.key": ""})
     routed, encrypted = yaml.safe_load(done.stdout)["rules"]
     assert done.returncode == 0 and routed["routes"][0]["names"] == ["a.org", "b.org"]
-    assert encrypted["tls"]["cert"] == "certs/"
+    assert encrypted["tls"]["cert"] == f"{tmp_path}/certs/"
 
 
 @pytest.mark.parametrize(("entries", "key", "value"), [
-    ("10.0.0.0/8\n", "allow_list_file", "good"),
+    ("10.0.0.0/8\n", "allow_list_file", "FOLDER/good"),
     ("10.0.0.0/255.0.0.0\n", "allow_list", ["10.0.0.0/8"]),
     ("# nobody\n", "deny_list", ["0.0.0.0/0", "::/0"])])
-def test_a_list_stays_a_file_only_if_the_daemon_can_read_it(importer, entries, key, value):
+def test_a_list_stays_a_file_only_if_the_daemon_reads_it(importer, tmp_path, entries, key, value):
     done = importer({"h.cfg": LISTEN + " tcp-request connection reject unless { src -f good }\n",
                      "good": entries})
-    assert done.returncode == 0 and yaml.safe_load(done.stdout)["rules"][0][key] == value
+    rule = yaml.safe_load(done.stdout.replace(str(tmp_path), "FOLDER"))["rules"][0]
+    assert done.returncode == 0 and rule[key] == value
+
+
+def test_a_certificate_beside_the_file_of_nginx_is_found_from_any_folder(importer, tmp_path):
+    done = importer({"n.conf": SERVER.replace("80;", "443 ssl; ssl_certificate a.pem;", 1),
+                     "a.pem": ""})
+    assert yaml.safe_load(done.stdout)["rules"][0]["tls"]["cert"] == f"{tmp_path}/a.pem"
 
 
 def test_a_missing_include_or_a_pipe_in_one_is_a_difference(importer, tmp_path):

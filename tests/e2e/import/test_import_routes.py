@@ -146,6 +146,7 @@ def nginx_listener(draw, port):
             f"upstream link{port} {{ server unix:FOLDER/{port}; }}",
             *nginx_maps(draw, inner, f"w{port}", "ABC"),
             f"server {{ listen unix:FOLDER/{port} ssl proxy_protocol; set_real_ip_from unix:;",
+            draw.choice(("", "deny 10.81.0.128/25;", "allow 10.81.0.130; deny all;")),
             f"{ends_tls} proxy_pass $w{port}; }}"]
 
 

@@ -18,6 +18,13 @@ rules:
     listen: "0.0.0.0:443"
     backends: ["10.0.0.1:443"]
     retries: each
+    backend_tls:
+      ca: /etc/ssl/own.pem
+      verify_depth: 1
+      send_name: none
+      name: "10.0.0.1"
+      min_version: 1.0
+      ciphers: DEFAULT
     tls:
       cert: /etc/ssl/a.pem
       key: /etc/ssl/a.key
@@ -34,11 +41,4 @@ rules:
       half_closed_ms: 1s
       client_closed_ms: 1s
       idle_ms: 10min
-    backend_tls:
-      ca: /etc/ssl/own.pem
-      verify_depth: 1
-      send_name: none
-      name: "10.0.0.1"
-      min_version: 1.0
-      ciphers: DEFAULT
     missing_close_notify: fin

@@ -37,6 +37,15 @@ rules:
       backoff: false
       connects_only: true
       max_ejected_percent: 100
+    backend_tls:
+      ca: /etc/ssl/own.pem
+      verify_depth: 1
+      send_name: none
+      name: broker.example
+      min_version: 1.0
+      ciphers: DEFAULT
+      alpn: none
+      resume: false
     tls:
       cert: /etc/ssl/rsa.pem
       key: /etc/ssl/rsa.key
@@ -48,12 +57,3 @@ rules:
       session_cache: 40000
       client_ca: /etc/ssl/devices.pem
       verify_depth: 2
-    backend_tls:
-      ca: /etc/ssl/own.pem
-      verify_depth: 1
-      send_name: none
-      name: broker.example
-      min_version: 1.0
-      ciphers: DEFAULT
-      alpn: none
-      resume: false

@@ -7,13 +7,7 @@ access_log: {path: "udp://192.0.2.9", facility: local1}
 
 defaults:
   retries: 0
-  passive_health:
-    failures: 1
-    window_ms: 10s
-    eject_ms: 10s
-    backoff: false
-    connects_only: true
-    max_ejected_percent: 100
+  passive_health: {backoff: false, connects_only: true, max_ejected_percent: 100}
   timeouts: {connect_ms: 3s, half_closed_ms: 1s, client_closed_ms: 1s}
 
 rules:
@@ -24,6 +18,7 @@ rules:
       - {addr: "10.0.0.1:53", weight: 2}
       - "10.0.0.2:53"
     udp: {answers: 0, per_datagram: true}
+    passive_health: {enabled: false}
 
   - name: dns
     listen: "0.0.0.0:53"
@@ -31,6 +26,7 @@ rules:
       - {addr: "10.0.0.1:53", weight: 2}
       - "10.0.0.2:53"
     retries: each
+    passive_health: {failures: 1, window_ms: 10s, eject_ms: 10s}
     timeouts: {idle_ms: 20s}
 
   - name: dns-udp-2
@@ -39,6 +35,7 @@ rules:
     backends:
       - {addr: "10.0.0.1:53", weight: 2}
       - "10.0.0.2:53"
+    passive_health: {failures: 1, window_ms: 10s, eject_ms: 10s}
     udp: {answers: 1}
     on_down: keep
     timeouts: {idle_ms: 20s}

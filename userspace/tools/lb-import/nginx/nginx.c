@@ -63,95 +63,6 @@ static void nginx_listen(struct lb_node *rule, const struct lb_stmt *s)
 			 lb_stmt_search(s, 2, "ipv6only=off"));
 }
 
-static void nginx_access(struct lb_node *rule, const struct lb_stmt *server)
-{
-	const struct lb_stmt *holder = lb_stmt_holder(server, "allow|deny");
-	struct lb_access access = {.job = server->job};
-
-	lb_stmt_each (s, holder) {
-		struct lb_clients set = {0};
-
-		if (!lb_stmt_is(s, "allow|deny") || !strcmp(lb_stmt_word(s, 1), "unix:"))
-			continue;
-		if (!strcmp(lb_stmt_word(s, 1), "all"))
-			set = lb_clients_all(s->job);
-		else if (!lb_clients_add(s->job, &set, lb_stmt_word(s, 1)))
-			lb_stmt_fail(s, "expected an address or a network, found \"%.60s\"",
-				     lb_stmt_word(s, 1));
-		lb_access_add(&access, lb_stmt_is(s, "allow"), set);
-	}
-	lb_access_write(&access, rule);
-}
-
-static const char *nginx_key_of_zone(const struct lb_stmt *stream, const char *name)
-{
-	lb_stmt_each (s, stream) {
-		const char *zone =
-			lb_stmt_is(s, "limit_conn_zone") ? lb_nginx_parameter(s, "zone=") : NULL;
-
-		zone = zone ? lb_word_after(zone, name) : NULL;
-		if (zone && *zone == ':')
-			return lb_stmt_word(s, 1);
-	}
-	return "";
-}
-
-static bool nginx_zone_is_shared(const struct lb_stmt *server, const char *name)
-{
-	lb_stmt_each (other, server->parent)
-		if (other != server && lb_stmt_is(other, "server") &&
-		    lb_stmt_named(lb_stmt_holder(other, "limit_conn"), "limit_conn", name))
-			return true;
-	return false;
-}
-
-static bool nginx_has_several_ports(const struct lb_node *addresses)
-{
-	lb_node_each (address, addresses) {
-		const char *ports = strrchr(address->text, ':') ?: "";
-
-		if (strchr(ports, '-') ||
-		    strcmp(ports, strrchr(addresses->first->text, ':') ?: "") != 0)
-			return true;
-	}
-	return false;
-}
-
-static void nginx_connection_limits(struct lb_node *rule, const struct lb_stmt *server)
-{
-	const struct lb_stmt *holder = lb_stmt_holder(server, "limit_conn");
-	const struct lb_node *addresses = lb_node_get(rule, "listen"), *earlier;
-
-	if (lb_nginx_is_on(server, "limit_conn_dry_run"))
-		return;
-	lb_stmt_each (s, holder) {
-		const char *zone = lb_stmt_word(s, 1), *key, *path;
-		uint64_t limit;
-		bool of_client;
-
-		if (!lb_stmt_is(s, "limit_conn"))
-			continue;
-		key = nginx_key_of_zone(server->parent, zone);
-		of_client = lb_word_among(key, "$binary_remote_addr|$remote_addr");
-		if (!of_client && strcmp(key, "$server_port")) {
-			lb_remark_security(
-				s, "this limit is left out: its key is not the client's address");
-			continue;
-		}
-		path = of_client ? "client_connection_limit" : "max_connections";
-		earlier = lb_node_get(rule, path);
-		limit = lb_stmt_number(s, lb_stmt_word(s, 2));
-		if (!earlier || limit < lb_stmt_number(s, earlier->text))
-			lb_node_number(rule, path, limit)->from = s;
-		if (!of_client && nginx_has_several_ports(addresses))
-			lb_remark_outage(s,
-					 "this limit now holds for all ports of the rule together");
-		if (of_client && nginx_zone_is_shared(server, zone))
-			lb_remark_security(s,
-					   "each rule now counts a client's connections by itself");
-	}
-}
-
 static void nginx_rate(struct lb_node *rule, const struct lb_stmt *s, const char *path)
 {
 	const char *unit = lb_stmt_word(s, 1);
@@ -229,11 +140,6 @@ static void nginx_source(struct lb_node *rule, const struct lb_stmt *s)
 		lb_node_text(rule, "source", address)->from = s;
 }
 
-static bool nginx_expects_answers(const struct lb_stmt *server)
-{
-	return strcmp(lb_nginx_value(server, "proxy_responses"), "0");
-}
-
 static void nginx_udp(struct lb_node *rule, const struct lb_stmt *server)
 {
 	const struct lb_stmt *answers = lb_stmt_setting(server, "proxy_responses");
@@ -250,10 +156,10 @@ static void nginx_udp(struct lb_node *rule, const struct lb_stmt *server)
 	else if (count)
 		lb_remark_unknown(requests);
 	/* A session that expects no answer ends at once, so each datagram selects a server. */
-	if (!nginx_expects_answers(server) && (!balance || strcmp(balance->text, "source_hash")))
+	if (!lb_nginx_expects_answers(server) && (!balance || strcmp(balance->text, "source_hash")))
 		lb_node_word(rule, "udp.per_datagram", "true")->from = answers;
 	/* nginx ends no session because its server has failed another one. */
-	if (lb_node_get(rule, "passive_health") && nginx_expects_answers(server) && count != 1)
+	if (lb_node_get(rule, "passive_health") && count != 1)
 		lb_node_word(rule, "on_down", "keep");
 	if (lb_nginx_is_on(server, "proxy_protocol"))
 		lb_remark_outage(lb_stmt_setting(server, "proxy_protocol"),
@@ -266,9 +172,7 @@ static void nginx_tcp(struct lb_node *rule, const struct lb_stmt *server,
 {
 	if (lb_stmt_search(listen, 2, "ssl"))
 		lb_nginx_tls(rule, server);
-	if (lb_nginx_is_on(server, "proxy_ssl"))
-		lb_nginx_backend_tls(rule, server);
-	if (lb_node_get(rule, "tls") || lb_node_get(rule, "backend_tls"))
+	if (lb_routes_have(rule, "tls") || lb_routes_have(rule, "backend_tls"))
 		lb_node_word(rule, "missing_close_notify", "fin");
 	if (lb_stmt_search(listen, 2, "proxy_protocol"))
 		nginx_accept_header(rule, server, listen);
@@ -356,12 +260,11 @@ static void nginx_rule(const struct lb_stmt *server, const struct lb_stmt *liste
 		nginx_udp(rule, server);
 	else
 		nginx_tcp(rule, server, listen);
-	if (!udp || nginx_expects_answers(server))
+	if (!udp || lb_nginx_expects_answers(server))
 		lb_nginx_set_time(rule, "timeouts.idle_ms", server, "proxy_timeout",
 				  10 * LB_MINUTE);
 	nginx_source(rule, lb_stmt_setting(server, "proxy_bind"));
-	nginx_access(rule, server);
-	nginx_connection_limits(rule, server);
+	lb_nginx_access(rule, server);
 	nginx_rate(rule, lb_stmt_setting(server, "proxy_upload_rate"),
 		   "bandwidth_limit.client.upload_per_sec");
 	nginx_rate(rule, lb_stmt_setting(server, "proxy_download_rate"),

@@ -24,8 +24,24 @@ const char *lb_nginx_value(const struct lb_stmt *block, const char *name);
 bool lb_nginx_is_on(const struct lb_stmt *block, const char *name);
 /* What follows <prefix>, such as "weight=", in an argument of <s>; NULL: none has it. */
 const char *lb_nginx_parameter(const struct lb_stmt *s, const char *prefix);
+/* Whether <server> keeps a session of UDP for its answers. Otherwise it ends each one at once. */
+bool lb_nginx_expects_answers(const struct lb_stmt *server);
+
 /* Sets <path> to the file that <s> names, unless <s> is NULL. */
 void lb_nginx_set_file(struct lb_node *map, const char *path, const struct lb_stmt *s);
+
+/* --- nginx/access.c --------------------------------------------------------------------------- */
+
+struct lb_choice;
+
+/* Writes the access lists and the limits of connections of <server> into <rule>. */
+void lb_nginx_access(struct lb_node *rule, const struct lb_stmt *server);
+
+/*
+ * The condition under which <server> admits a client of its unix socket. <has_address>: a PROXY
+ * header has named that client.
+ */
+const struct lb_choice *lb_nginx_admits(const struct lb_stmt *server, bool has_address);
 
 /* --- nginx/upstream.c, nginx/routing.c, nginx/tls.c ------------------------------------------- */
 

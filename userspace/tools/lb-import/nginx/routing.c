@@ -130,7 +130,7 @@ static const struct lb_choice *routing_listen(struct step step, const struct lb_
 static const struct lb_choice *routing_follow(struct step step, const struct lb_stmt *listen)
 {
 	const struct lb_stmt *outer = step.arrival.server;
-	const struct lb_stmt *guard = lb_stmt_find(listen->parent, "deny|limit_conn");
+	const struct lb_stmt *limit = lb_stmt_setting(listen->parent, "limit_conn");
 	bool has_header = lb_stmt_search(listen, 2, "proxy_protocol");
 
 	if (step.links++ == LINKS_MAX || step.arrival.ends_tls || step.arrival.is_udp ||
@@ -142,13 +142,21 @@ static const struct lb_choice *routing_follow(struct step step, const struct lb_
 	}
 	lb_remark_note(listen, "this unix socket is gone: the rule before it does the work of its "
 			       "server");
-	if (guard)
-		lb_remark_security(guard, "this line is left out: its server is now a route");
+	if (limit)
+		lb_remark_security(limit,
+				   "this limit is left out for the server in line %u, which "
+				   "is now a route",
+				   listen->parent->line);
 	step.arrival.has_address &=
 		has_header && lb_stmt_named(lb_stmt_holder(listen->parent, "set_real_ip_from"),
 					    "set_real_ip_from", "unix:");
 	step.arrival.port = NULL;
-	return routing_listen(step, listen);
+	/* The same rules have seen the same address before. */
+	if (step.arrival.has_address &&
+	    lb_stmt_holder(listen->parent, "allow|deny") == lb_stmt_holder(outer, "allow|deny"))
+		return routing_listen(step, listen);
+	return lb_choice_if(lb_nginx_admits(listen->parent, step.arrival.has_address),
+			    routing_listen(step, listen), lb_choice_always(listen, NULL));
 }
 
 static const struct lb_choice *routing_target(void *context, const struct lb_choice *c)
@@ -260,10 +268,6 @@ static void routing_fill_guest(const struct routing *r, struct lb_node *route,
 		routing_compare(r, t->server, OF_THE_HANDSHAKE);
 	if (t->ends_tls)
 		lb_nginx_tls(route, t->server);
-	if (lb_nginx_is_on(t->server, "proxy_ssl"))
-		lb_nginx_backend_tls(route, t->server);
-	else if (lb_nginx_is_on(r->server, "proxy_ssl"))
-		lb_node_word(route, "backend_tls.enabled", "false");
 	if (sends_header != lb_nginx_is_on(r->server, "proxy_protocol"))
 		lb_node_word(route, "proxy_protocol", sends_header ? "v1" : "none");
 	lb_nginx_set_time(route, "timeouts.connect_ms", t->server, "proxy_connect_timeout",
@@ -285,6 +289,9 @@ static void routing_fill(void *context, struct lb_node *pool, const struct lb_ch
 				s, "nothing listens at this unix socket any more. Its server "
 				   "becomes a route only if it is the only one of the upstream");
 	lb_nginx_upstream(pool, t->server, c->from, t->name);
+	/* In the rule, it would pass its keys on to the routes of other servers. */
+	if (lb_nginx_is_on(t->server, "proxy_ssl") && !lb_node_get(r->rule, "protocol"))
+		lb_nginx_backend_tls(pool, t->server);
 	if (t->server != r->server)
 		routing_fill_guest(r, pool, t);
 }
@@ -306,8 +313,6 @@ void lb_nginx_routing(struct lb_node *rule, const struct lb_stmt *listen)
 	if (r.prereads)
 		lb_nginx_set_time(rule, "timeouts.inspect_ms", r.server, "preread_timeout",
 				  30 * LB_SECOND);
-	if (lb_routes_have(rule, "tls") || lb_routes_have(rule, "backend_tls"))
-		lb_node_word(rule, "missing_close_notify", "fin");
 }
 
 static bool routing_names(const struct lb_stmt *block, const char *socket)

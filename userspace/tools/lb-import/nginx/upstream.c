@@ -14,8 +14,9 @@ struct upstream {
 	struct lb_node *pool;
 	const struct lb_stmt *server; /* the block that passes clients here */
 	const struct lb_stmt *first;  /* the first of its servers */
-	size_t count;
-	bool has_names, resolves, has_backups;
+	size_t count, backups;
+	bool has_names, resolves;
+	bool is_udp, is_one_way; /* nginx ends a session as soon as it has sent its datagram */
 	uint64_t max_fails, fail_timeout_ms;
 };
 
@@ -100,7 +101,7 @@ static void upstream_add_server(struct upstream *u, const struct lb_stmt *s)
 			lb_remark_routing(
 				s, "`max_conns` now holds for each rule and route by itself");
 	}
-	u->has_backups |= lb_stmt_search(s, 2, "backup") != 0;
+	u->backups += lb_stmt_search(s, 2, "backup") != 0;
 	if (lb_stmt_search(s, 2, "backup"))
 		lb_node_word(backend, "backup", "true");
 	if (lb_stmt_search(s, 2, "down"))
@@ -113,19 +114,27 @@ static void upstream_add_server(struct upstream *u, const struct lb_stmt *s)
 	upstream_read_failures(u, s);
 }
 
+/* Whether the method <s> gives each server its share, in no order that a client could rely on. */
+static bool upstream_is_by_chance(const struct upstream *u, const struct lb_stmt *s)
+{
+	if (lb_stmt_is(s, "least_conn|random"))
+		return u->is_one_way || (lb_stmt_is(s, "random") && s->words.count == 1);
+	return !u->is_udp && lb_stmt_is(s, "hash") && strstr(lb_stmt_word(s, 1), "remote_port");
+}
+
 static void upstream_balance(struct upstream *u, const struct lb_stmt *s)
 {
 	if (!s || (u->count == 1 && !u->has_names))
 		return;
-	if (lb_stmt_is(s, "least_conn")) {
+	if (upstream_is_by_chance(u, s)) {
+		lb_remark_note(s, "servers take turns instead, with the same shares");
+	} else if (lb_stmt_is(s, "least_conn")) {
 		lb_node_word(u->pool, "balance", "least_connections");
 	} else if (lb_stmt_is(s, "random two") && !lb_nginx_parameter(s, "least_time")) {
 		lb_node_word(u->pool, "balance", "random_two");
 	} else if (lb_stmt_is(s, "hash $remote_addr|hash $binary_remote_addr|hash "
 				 "${remote_addr}|ip_hash")) {
 		lb_shared_source_hash(u->pool, s);
-	} else if (lb_stmt_is(s, "random") && s->words.count == 1) {
-		lb_remark_note(s, "servers take turns instead, with the same shares");
 	} else {
 		lb_remark_routing(s, "this method has no counterpart: servers take turns");
 	}
@@ -170,26 +179,32 @@ static void upstream_retries(struct upstream *u)
 	uint64_t tries = s ? lb_stmt_number(s, lb_stmt_word(s, 1)) : 0;
 
 	/* nginx does not send a refused datagram again. */
-	if (lb_node_get(u->server->job->rule, "protocol") ||
-	    !strcmp(lb_nginx_value(u->server, "proxy_next_upstream"), "off"))
+	if (u->is_udp || !strcmp(lb_nginx_value(u->server, "proxy_next_upstream"), "off"))
 		tries = 1;
-	if (tries == 1 || (tries && tries <= RETRIES_MAX && tries < u->count))
+	if (tries == 1 ||
+	    (tries && tries <= RETRIES_MAX && tries < u->count && tries <= u->count - u->backups))
 		lb_node_number(u->pool, "retries", tries - 1);
 	else
 		lb_node_word(u->pool, "retries", "each");
 	/* A client with one try gets a backup only while the other servers are ejected. */
-	if (tries == 1 && u->has_backups)
+	if (tries == 1 && u->backups)
 		lb_node_word(u->pool, "redispatch", "false");
+	else if (tries && u->backups && tries < u->count - u->backups)
+		lb_remark_routing(s, "a client that has used up its tries now gets a backup");
 	if (upstream_runs_out_of_time(u, time, tries))
 		lb_remark_timing(time, "the attempts of a client have no time limit together");
 }
 
-/* nginx never takes the only server of an upstream out of service. */
+/*
+ * nginx never takes the only server of an upstream out of service. A session that has ended does
+ * not learn that its datagram was refused.
+ */
 static void upstream_failures(struct upstream *u)
 {
 	struct lb_node *passive;
 
-	if (!u->max_fails || !u->fail_timeout_ms || (u->count == 1 && !u->has_names))
+	if (!u->max_fails || !u->fail_timeout_ms || u->is_one_way ||
+	    (u->count == 1 && !u->has_names))
 		return;
 	passive = lb_node_map(u->pool, "passive_health");
 	passive->from = u->first ?: passive->from;
@@ -228,6 +243,8 @@ void lb_nginx_upstream(struct lb_node *pool, const struct lb_stmt *server, const
 	const char *address = upstream_address_of(s->job, target);
 	struct upstream u = {pool, server, .max_fails = 1, .fail_timeout_ms = 10 * LB_SECOND};
 
+	u.is_udp = lb_node_get(s->job->rule, "protocol");
+	u.is_one_way = u.is_udp && !lb_nginx_expects_answers(server);
 	if (!block && !address) {
 		lb_remark_outage(s, "\"%.80s\" is no upstream, and no fixed host with a port",
 				 target);
@@ -248,6 +265,9 @@ void lb_nginx_upstream(struct lb_node *pool, const struct lb_stmt *server, const
 	lb_shared_scale_weights(pool);
 	if (u.has_names)
 		lb_node_word(pool, "resolve.addresses", "all");
+	if (u.has_names && !block && address != target && lb_shared_has_range(s->job->rule))
+		lb_remark_outage(s, "at a port of a range, a client gets no other address of this "
+				    "name when one fails; list the ports one by one to get that");
 	/* An address from a variable is looked up for each client. */
 	if (u.resolves ||
 	    (u.has_names && !block && strchr(lb_nginx_value(server, "proxy_pass"), '$')))

@@ -51,6 +51,11 @@ bool lb_nginx_is_on(const struct lb_stmt *block, const char *name)
 	return !strcmp(lb_nginx_value(block, name), "on");
 }
 
+bool lb_nginx_expects_answers(const struct lb_stmt *server)
+{
+	return strcmp(lb_nginx_value(server, "proxy_responses"), "0");
+}
+
 const char *lb_nginx_parameter(const struct lb_stmt *s, const char *prefix)
 {
 	const char *value = NULL;
@@ -70,5 +75,6 @@ void lb_nginx_set_file(struct lb_node *map, const char *path, const struct lb_st
 		lb_remark_outage(
 			s,
 			"a file name cannot have variables: list the files in `tls.certificates`");
-	lb_node_text(map, path, lb_source_beside(s->job, s->job->main_file, file))->from = s;
+	file = lb_source_beside(s->job, s->job->main_file, file);
+	lb_node_text(map, path, lb_source_absolute(s->job, file))->from = s;
 }
