@@ -51,6 +51,18 @@ def test_silent_backends_end_as_connect_timeout(net, folder, daemon):
         assert_ended(d, "connect_timeout")
 
 
+def test_no_pause_follows_a_try_that_has_timed_out(net, folder, daemon):
+    hole = "chain c { type filter hook input priority 0; tcp dport 7500 drop; }"
+    tries, ms = 10, 500
+    with net.nft(BACKEND, hole), start(daemon, [TO], retries=tries - 1,
+                                       timeouts={"connect_ms": ms}) as d:
+        one_client(net, folder, send=1000, expect="rst")
+        line, = assert_ended(d, "connect_timeout")
+        assert line["tries"] == str(tries)
+        # Each pause would last `connect_ms` too.
+        assert tries - 1 < float(line["duration_ms"]) / ms < 2 * tries - 1
+
+
 def test_without_an_eligible_backend_flows_end_as_no_backend(net, folder, daemon):
     with start(daemon, [{"addr": TO, "drain": True}]) as d:
         report = one_client(net, folder, send=1000, expect="rst")

@@ -326,6 +326,16 @@ static bool plan_has_next_round(const struct lb_session *s)
 	return !ask.origin || lb_select_accepts_any(s->served_by->select, &ask);
 }
 
+/*
+ * Whether a pause before the next round can help. A try that has timed out has given the backends
+ * their time already. A pause then only serves ejected backends, or checks that may bring a backup.
+ */
+static bool plan_needs_pause(const struct lb_session *s)
+{
+	return s->reason != LB_REASON_CONNECT_TIMEOUT ||
+	       s->served_by->config->passive_health.enabled || plan_standing(s).has_later;
+}
+
 /* All backends that may serve the session have failed, and it has tries left. */
 static struct lb_plan_step plan_end_round(struct lb_session *s)
 {
@@ -344,7 +354,7 @@ static struct lb_plan_step plan_end_round(struct lb_session *s)
 		if (step.action == LB_PLAN_CONNECT)
 			return step;
 	}
-	s->plan.pause_until_ms = plan_now_ms(s) + plan_pause_ms(s);
+	s->plan.pause_until_ms = plan_now_ms(s) + (plan_needs_pause(s) ? plan_pause_ms(s) : 0);
 	plan_begin_ejected(s);
 	return plan_continue_pause(s);
 }
