@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "base/cleanup.h"
+#include "base/unix_addr.h"
 #include "config/probe.h"
 #include "config/sni_routes.h"
 #include "config/tls_files.h"
@@ -158,6 +159,34 @@ void lb_config_each_file(const struct lb_config *config, lb_config_file_fn fn, v
 		files_visit(&v, config->cluster.key_file, "cluster.key_file");
 	for (size_t i = 0; i < config->rules_count; i++)
 		files_visit_rule(&v, &config->rules[i], i);
+}
+
+/* <route> is "sni[1].", or "" for the rule itself. */
+static void files_visit_sockets(const struct visit *v, const struct lb_backend_config *backends,
+				size_t count, size_t rule, const char *route)
+{
+	for (size_t i = 0; i < count; i++)
+		if (!strncmp(backends[i].addr, LB_UNIX_PREFIX "/", strlen(LB_UNIX_PREFIX "/")))
+			files_visit(v, backends[i].addr + strlen(LB_UNIX_PREFIX),
+				    "rules[%zu].%sbackends[%zu]", rule, route, i);
+}
+
+void lb_config_each_socket(const struct lb_config *config, lb_config_file_fn fn, void *arg)
+{
+	const struct visit v = {.fn = fn, .arg = arg};
+
+	for (size_t i = 0; i < config->rules_count; i++) {
+		const struct lb_rule_config *rule = &config->rules[i];
+
+		files_visit_sockets(&v, rule->backends, rule->backends_count, i, "");
+		for (size_t j = 0; j < rule->sni_count; j++) {
+			const struct lb_sni_config *route = &rule->sni[j];
+			char path[32];
+
+			snprintf(path, sizeof(path), "%s[%zu].", lb_config_routes_key(rule), j);
+			files_visit_sockets(&v, route->backends, route->backends_count, i, path);
+		}
+	}
 }
 
 static void files_note(void *found, const char *key, const char *path)

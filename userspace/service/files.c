@@ -3,6 +3,7 @@
 #include "service/files.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <grp.h>
 #include <pwd.h>
 #include <stdio.h>
@@ -95,6 +96,17 @@ static void files_check_one_as_service(void *arg, const char *key, const char *p
 				      path);
 }
 
+/* A socket that is missing may come with its server. */
+static void files_check_socket_as_service(void *arg, const char *key, const char *path)
+{
+	if (faccessat(AT_FDCWD, path, W_OK, AT_EACCESS) && errno == EACCES)
+		lb_config_notices_add(arg, LB_CONFIG_WARNING, 0, 0, key,
+				      "%s: the systemd service runs as the user " SERVICE_USER
+				      ", who cannot connect to this socket; add that user to a "
+				      "group that may write to it",
+				      path);
+}
+
 void lb_files_check_as_service(const struct lb_config *config, struct lb_config_notices *notices)
 {
 	const struct passwd *user = geteuid() ? NULL : getpwnam(SERVICE_USER);
@@ -109,8 +121,10 @@ void lb_files_check_as_service(const struct lb_config *config, struct lb_config_
 	/* This also suspends the capabilities that bypass permissions. */
 	(void)setfsuid(uid);
 	/* A private configuration in another folder is not meant for the service. */
-	if (!strncmp(path, SERVICE_FOLDER, strlen(SERVICE_FOLDER)) || !files_try(path))
+	if (!strncmp(path, SERVICE_FOLDER, strlen(SERVICE_FOLDER)) || !files_try(path)) {
 		files_visit_all(config, files_check_one_as_service, notices);
+		lb_config_each_socket(config, files_check_socket_as_service, notices);
+	}
 	(void)setfsuid(0);
 }
 

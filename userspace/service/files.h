@@ -20,7 +20,8 @@ struct lb_service;
 void lb_files_check(const struct lb_config *config, struct lb_config_notices *notices);
 /*
  * For `--check` as root: adds a warning for each file that the user of the systemd service cannot
- * read, if this host has that user. The process keeps the user's groups, and should end afterwards.
+ * read, and for each backend's socket that it cannot write to, if this host has that user. The
+ * process keeps the user's groups, and should end afterwards.
  */
 void lb_files_check_as_service(const struct lb_config *config, struct lb_config_notices *notices);
 
