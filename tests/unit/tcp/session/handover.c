@@ -378,9 +378,9 @@ static void a_rule_that_is_gone_or_another_takes_no_flow(void **state)
 	new.config.name = (char *)"another";
 	assert_null(lb_handover_rule(&new.rule, 1, h));
 	new.config.name = (char *)"web";
-	new.rule.tls = (struct lb_tls *)&new;
+	new.config.tls.enabled = true;
 	assert_null(lb_handover_rule(&new.rule, 1, h));
-	new.rule.tls = NULL;
+	new.config.tls.enabled = false;
 	/* This index has no rule. */
 	new.rule.config = NULL;
 	assert_null(lb_handover_rule(&new.rule, 1, h));
@@ -407,9 +407,9 @@ static void assert_stays(int err)
 static void who_cannot_go_stays_as_it_is(void **state)
 {
 	e = open_flow(&old);
-	old.rule.tls = (struct lb_tls *)&old;
+	old.config.tls.enabled = true;
 	assert_stays(-EOPNOTSUPP);
-	old.rule.tls = NULL;
+	old.config.tls.enabled = false;
 	session_of(&old)->pair.bypassed = true;
 	assert_stays(-EOPNOTSUPP);
 	session_of(&old)->pair.bypassed = false;
