@@ -1,4 +1,4 @@
-# Imported from original, with 11 differences. `man lb-import` says what differs for every file.
+# Imported from original, with 13 differences. `man lb-import` says what differs for every file.
 # original:20: note: left out, because clients do not notice it: backend other (line 20)
 
 defaults:
@@ -82,3 +82,29 @@ rules:
           - {name: a, addr: "10.0.0.1:80"}
           - {name: b, addr: "10.0.0.2:80"}
         retries: 3
+
+  # original:54: differs: `tcp-request connection expect-proxy`: clients that an earlier rule
+  #   accepts now need the header too [outage]
+  - name: some_headers
+    listen: "0.0.0.0:1004"
+    accept_proxy_protocol: ["0.0.0.0/0", "::/0"]
+    backends:
+      - {name: a, addr: "10.0.0.1:80"}
+    retries: 3
+    redispatch: false
+
+  # original:60: differs: `tcp-request content reject`: a.org:443 is left out: a route matches only
+  #   host names [routing]
+  - name: with_port
+    listen: "0.0.0.0:1005"
+    timeouts: {inspect_ms: 1s, connect_ms: 5s, idle_ms: 10min, half_closed_ms: 10s}
+    routes:
+      - name: refused
+        names: [a.org]
+        refuse: true
+      - name: with_port
+        backends:
+          - {name: a, addr: "10.0.0.1:443"}
+        timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0}
+        retries: 3
+        redispatch: false

@@ -174,6 +174,17 @@ bool lb_patterns_of_regex(const struct lb_stmt *s, const char *regex, struct lb_
 	return true;
 }
 
+bool lb_pattern_fits_names(const struct lb_stmt *s, const char *pattern)
+{
+	const char *at = pattern;
+
+	while (isalnum((unsigned char)*at) || (*at && strchr("._-*", *at)))
+		at++;
+	if (*at)
+		lb_remark_routing(s, "%.80s is left out: a route matches only host names", pattern);
+	return !*at;
+}
+
 const char *lb_pattern_lower(struct lb_job *job, const char *text)
 {
 	char *lower = lb_job_copy(job, text, strlen(text));

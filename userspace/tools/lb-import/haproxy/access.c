@@ -82,16 +82,16 @@ static const struct lb_stmt *access_tracker(const struct list *l, const struct l
 	return NULL;
 }
 
-/* Whether some clients do not reach the rule <track>, or do not meet its condition. */
-static bool access_tracks_only_some(const struct list *l, const struct lb_stmt *track)
+/* Whether some clients do not reach the rule <s>, or do not meet its condition. */
+static bool access_is_for_some(const struct list *l, const struct lb_stmt *s)
 {
-	struct lb_array rules = access_rules(
-		l->proxy, lb_job_print(track->job, "tcp-request %s", lb_stmt_word(track, 1)));
+	struct lb_array rules =
+		access_rules(l->proxy, lb_job_print(s->job, "tcp-request %s", lb_stmt_word(s, 1)));
 
-	for (size_t i = 0; i < rules.count && rules.at[i] != track; i++)
+	for (size_t i = 0; i < rules.count && rules.at[i] != s; i++)
 		if (access_does(rules.at[i], "accept"))
 			return true;
-	return lb_stmt_search(track, 1, "if|unless");
+	return lb_stmt_search(s, 1, "if|unless");
 }
 
 /* Whether <fetch> names a table, and that is another one than <table>. */
@@ -170,7 +170,7 @@ static bool access_limit(struct list *l, const struct lb_stmt *s, const struct l
 	l->guard->table = table;
 	if (lb_haproxy_value(table, "peers")[0])
 		lb_remark_security(table, "the counters are not shared with peers");
-	if (l->has_accepted || access_tracks_only_some(l, track))
+	if (l->has_accepted || access_is_for_some(l, track))
 		lb_remark_outage(s, "this limit now applies to all clients");
 	if (strcmp(counter, "conn_cur"))
 		return access_rate(l->guard->rule, s, strstr(lb_stmt_rest(table, 1), counter),
@@ -313,6 +313,8 @@ static bool access_rule(struct list *l, size_t i)
 		lb_remark_skip(s, NULL);
 	else if (!access_does(s, "accept|track-sc*|" REJECT) && !lb_haproxy_expects_header(s))
 		lb_remark_unknown(s);
+	else if (lb_haproxy_expects_header(s) && access_is_for_some(l, s))
+		lb_remark_outage(s, "clients that an earlier rule accepts now need the header too");
 	if (!accept && !access_does(s, REJECT))
 		return true;
 	c = lb_haproxy_condition(s);

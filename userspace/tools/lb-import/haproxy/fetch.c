@@ -167,6 +167,8 @@ static const struct lb_choice *fetch_hello(const struct fetch *f)
 
 		if (!is_name && strchr(pattern, '*'))
 			return NULL;
+		if (is_name && !lb_pattern_fits_names(f->s, pattern))
+			continue;
 		if (!pattern[0] || (f->converters[0] && !f->any_case && strcmp(lower, pattern)))
 			continue;
 		/* The daemon compares protocols exactly, and clients write them in lower case. */

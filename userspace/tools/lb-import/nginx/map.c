@@ -161,7 +161,7 @@ static bool map_read_name(const struct map *m, const struct entry *e, struct lb_
 	if (!map_patterns(e, &patterns))
 		return false;
 	for (size_t i = 0; i < patterns.count; i++)
-		if (*(char *)patterns.at[i])
+		if (*(char *)patterns.at[i] && lb_pattern_fits_names(e->s, patterns.at[i]))
 			lb_job_push(e->s->job, &when->names,
 				    e->any_case ? lb_pattern_lower(e->s->job, patterns.at[i])
 						: lb_pattern_exact_case(e->s, patterns.at[i]));
