@@ -78,3 +78,9 @@ rules:
       connects_only: true
       max_ejected_percent: 100
     timeouts: {idle_ms: 10min}
+
+  - name: port-8443
+    listen: "127.0.0.1:8443"
+    backends: ["10.0.5.1:443"]
+    accept_proxy_protocol: ["127.0.0.0/8"]
+    timeouts: {handshake_ms: 30s, idle_ms: 10min}

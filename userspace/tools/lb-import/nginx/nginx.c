@@ -7,6 +7,7 @@
 
 #include <string.h>
 
+#include "tools/lb-import/clients.h"
 #include "tools/lb-import/nginx/health_port.h"
 #include "tools/lb-import/nginx/tls.h"
 #include "tools/lb-import/routes.h"
@@ -95,20 +96,37 @@ static bool nginx_reads_client_address(const struct lb_node *node)
 	return false;
 }
 
+/* Whether <proxies> has every client of <address>. One of a loopback address comes from there. */
+static bool nginx_has_only_proxies(struct lb_job *job, const char *address,
+				   struct lb_clients proxies)
+{
+	struct lb_clients clients = {0};
+
+	lb_clients_add(job, &clients,
+		       lb_word_after(address, "127.0.0.1:") ? "127.0.0.1"
+		       : lb_word_after(address, "[::1]:")   ? "::1"
+		       : address[0] == '['                  ? "::/0"
+							    : "0.0.0.0/0");
+	return lb_clients_cover(job, lb_clients_tidy(job, proxies), clients);
+}
+
 /* Without `set_real_ip_from`, nginx reads the header but goes on using the proxy's address. */
 static void nginx_accept_header(struct lb_node *rule, const struct lb_stmt *server,
 				const struct lb_stmt *listen)
 {
 	const struct lb_stmt *holder = lb_stmt_holder(server, "set_real_ip_from");
 	const struct lb_node *addresses = lb_node_get(rule, "listen");
+	struct lb_clients proxies = {0};
 
-	lb_stmt_each (s, holder)
-		if (lb_stmt_is(s, "set_real_ip_from") && strcmp(lb_stmt_word(s, 1), "unix:"))
-			lb_node_text(rule, "accept_proxy_protocol[]", lb_stmt_word(s, 1))->from = s;
+	lb_stmt_each (s, holder) {
+		if (!lb_stmt_is(s, "set_real_ip_from") || !strcmp(lb_stmt_word(s, 1), "unix:"))
+			continue;
+		lb_node_text(rule, "accept_proxy_protocol[]", lb_stmt_word(s, 1))->from = s;
+		lb_clients_add(s->job, &proxies, lb_stmt_word(s, 1));
+	}
 	if (lb_node_get(rule, "accept_proxy_protocol")) {
 		lb_node_each (address, addresses)
-			if (!lb_stmt_named(holder, "set_real_ip_from",
-					   address->text[0] == '[' ? "::/0" : "0.0.0.0/0"))
+			if (!nginx_has_only_proxies(server->job, address->text, proxies))
 				lb_remark_outage(
 					listen,
 					"only the proxies of `set_real_ip_from` can connect now");
