@@ -54,8 +54,8 @@ rules:
     redispatch: false
     affinity_retries: 2
     affinity_waits: true
-    queue: {max: 50, timeout_ms: 250}
-    rule_queue: {max: 60, timeout_ms: 0}
+    queue: {max: 50, timeout_ms: 250, drop_closed: always}
+    rule_queue: {max: 60, timeout_ms: 0, drop_closed: without_data}
     shared_limits: [{name: all, max_connections: 3000}]
     sticky: {enabled: true, ttl_ms: 1h, max_clients: 5000, ipv4_prefix: 24, ipv6_prefix: 56,
              table: all}

@@ -310,9 +310,13 @@ struct lb_connection_limits_config {
 	bool cluster; /* the limits apply to all nodes of the cluster together */
 };
 
+/* Which clients stop waiting when they close their side. */
+enum lb_drop_closed { LB_DROP_CLOSED_NEVER, LB_DROP_CLOSED_WITHOUT_DATA, LB_DROP_CLOSED_ALWAYS };
+
 struct lb_queue_config {
 	uint32_t max;        /* 0: no queue */
 	uint64_t timeout_ms; /* 0: no limit */
+	enum lb_drop_closed drop_closed;
 };
 
 #define LB_SHARED_LIMITS_MAX 4u /* of one rule */

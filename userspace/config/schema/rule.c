@@ -262,6 +262,11 @@ static const struct lb_schema_key queue_keys[] = {
 	{"timeout_ms", MS(lb_queue_config, timeout_ms), RANGE(0, 365 * DAY), .def = "10s",
 	 EVERY_PATH,
 	 .help = "Longest time that a client waits before it is refused. 0 means no limit."},
+	{"drop_closed", WORD(lb_queue_config, drop_closed, drop_closed_words), .def = "never", RARE,
+	 EVERY_PATH,
+	 .help = "Whether a client that closes its side stops waiting, so that no backend gets it. "
+		 "`without_data` keeps clients that have sent something. In `queue`, this also "
+		 "holds for the pauses between retries."},
 };
 static const struct lb_schema_block queue_block = {KEYS(queue_keys), .listed_at = "rules[].queue"};
 

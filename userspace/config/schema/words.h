@@ -99,6 +99,13 @@ static const struct lb_schema_word other_alpn_words[] = {
 	{0},
 };
 
+static const struct lb_schema_word drop_closed_words[] = {
+	{"never", LB_DROP_CLOSED_NEVER},
+	{"without_data", LB_DROP_CLOSED_WITHOUT_DATA},
+	{"always", LB_DROP_CLOSED_ALWAYS},
+	{0},
+};
+
 static const struct lb_schema_word send_name_words[] = {
 	{"own", LB_SEND_NAME_OWN},
 	{"client", LB_SEND_NAME_CLIENT},

@@ -29,6 +29,7 @@
 #include "rule/sticky.h"
 #include "tcp/nat/leases.h"
 #include "tcp/nat/record.h"
+#include "tcp/session/closed_client.h"
 #include "tcp/session/connect_socket.h"
 #include "tcp/session/connect_source.h"
 #include "tcp/session/target.h"
@@ -207,6 +208,8 @@ static enum lb_step connect_wait_for_room(struct lb_session *s, const struct lb_
 
 	if (!queue->max)
 		return connect_give_up_waiting(s, LB_REASON_BACKEND_LIMIT);
+	if (lb_closed_client_is_dropped(s, queue))
+		return LB_STEP_CLOSE;
 	s->waiter.ask = *ask;
 	s->waiter.client = lb_client_hash(&s->client);
 	s->waiter.wakeups = &s->env->wakeups;
@@ -282,6 +285,8 @@ static enum lb_step connect_try_backend(struct lb_session *s, struct lb_backend 
 
 static enum lb_step connect_pause(struct lb_session *s, uint64_t ms)
 {
+	if (lb_closed_client_is_dropped(s, &s->served_by->config->queue))
+		return LB_STEP_CLOSE;
 	s->pausing = true;
 	lb_timer_start(s->env->carrier.loop, &s->timer, ms);
 	return LB_STEP_WAIT;
@@ -459,12 +464,22 @@ static int connect_error_of(const struct lb_leg *backend)
 	return error;
 }
 
+static enum lb_step connect_on_client_event(struct lb_session *s, uint32_t events)
+{
+	enum lb_step step = lb_session_client_waits(s, events);
+
+	if (step == LB_STEP_WAIT && (s->waiting || s->pausing) &&
+	    lb_closed_client_is_dropped(s, &s->served_by->config->queue))
+		return LB_STEP_CLOSE;
+	return step;
+}
+
 enum lb_step lb_connect_event(struct lb_session *s, unsigned int leg, uint32_t events)
 {
 	struct lb_leg *backend = &s->pair.leg[LB_LEG_BACKEND];
 
 	if (leg == LB_LEG_CLIENT)
-		return lb_session_client_waits(s, events);
+		return connect_on_client_event(s, events);
 	if (events & EPOLLERR) {
 		connect_note_error(s, connect_error_of(backend));
 		connect_backend_drop(s, false);

@@ -10,6 +10,7 @@
 
 #include "limits/client_key.h"
 #include "limits/rule_limit.h"
+#include "tcp/session/closed_client.h"
 
 static enum lb_step slot_wait(struct lb_session *s)
 {
@@ -18,7 +19,7 @@ static enum lb_step slot_wait(struct lb_session *s)
 	int err;
 
 	s->reason = LB_REASON_RULE_LIMIT;
-	if (!queue->max)
+	if (!queue->max || lb_closed_client_is_dropped(s, queue))
 		return LB_STEP_CLOSE;
 	s->waiter.client = lb_client_hash(&s->client);
 	s->waiter.wakeups = &s->env->wakeups;
@@ -42,7 +43,12 @@ enum lb_step lb_slot_enter(struct lb_session *s)
 
 enum lb_step lb_slot_event(struct lb_session *s, unsigned int leg, uint32_t events)
 {
-	return lb_session_client_waits(s, events);
+	enum lb_step step = lb_session_client_waits(s, events);
+
+	if (step == LB_STEP_WAIT &&
+	    lb_closed_client_is_dropped(s, lb_config_rule_queue(s->rule->config)))
+		return LB_STEP_CLOSE;
+	return step;
 }
 
 enum lb_step lb_slot_end_wait(struct lb_session *s)

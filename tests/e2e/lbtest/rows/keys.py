@@ -242,8 +242,9 @@ def retries_each(s):
     assert s.line_of(client)["tries"] == "3"
 
 
-@row(backend_connection_limit=1, queue={"max": 1, "timeout_ms": LATER})
+@row(backend_connection_limit=1, queue={"max": 1, "timeout_ms": LATER, "drop_closed": "always"})
 def queue(s):
+    """limits/test_closed_clients.py has clients that close while they wait."""
     next_is(s, "A")
     waiting = s.connect(asks=False)
     s.flow_of(waiting)
@@ -253,7 +254,8 @@ def queue(s):
     waiting.reason = "queue_timeout"
 
 
-@row(shared_limits=[{"name": "all", "max_connections": 1}], rule_queue={"max": 1, "timeout_ms": 0})
+@row(shared_limits=[{"name": "all", "max_connections": 1}],
+     rule_queue={"max": 1, "timeout_ms": 0, "drop_closed": "always"})
 def shared_limits_and_rule_queue(s):
     s.path = "busy"  # a rule's first client gets it a part of the limit
     held = s.hold()
