@@ -70,6 +70,7 @@ rules:
       ocsp: a.der
       key: a.key
       certificates: [{cert: b.pem, key: b.key, ocsp: b.der}, {cert: c.pem, key: c.key, names: ["*.c.example"]}]
+      ocsp_optional: true
       strict_sni: true
       min_version: 1.1
       max_version: 1.2

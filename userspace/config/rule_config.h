@@ -360,6 +360,7 @@ struct lb_tls_config {
 	struct lb_certificate_config *certificates; /* chosen by SNI */
 	size_t certificates_count;
 	bool strict_sni;
+	bool ocsp_optional;
 	struct lb_tls_policy_config policy;
 	bool prefer_client_ciphers;
 	char *dhparam; /* NULL: no DHE; see lb_config_dhparam_file() */

@@ -269,6 +269,7 @@ static int certificates_add_defaults(struct lb_tls_certificates *c)
 struct loading {
 	struct lb_tls_certificates *c;
 	int security_level;
+	bool ocsp_optional;
 	struct lb_expiries *expiries;
 	struct lb_tls_problem *problem;
 };
@@ -283,8 +284,15 @@ static void certificates_keep_earlier(int64_t *earliest, int64_t end)
 static int certificates_add_staple(const struct loading *l, struct lb_tls_certificate *one,
 				   const char *path)
 {
-	int err = lb_tls_staple_new(&one->staple, one->holder, path, l->problem);
+	struct lb_tls_problem why = *l->problem;
+	int err = lb_tls_staple_new(&one->staple, one->holder, path,
+				    l->ocsp_optional ? &why : l->problem);
 
+	/* The text begins with the path, which the warning has anyway. */
+	if (err == -EINVAL && l->ocsp_optional)
+		return lb_expiry_add_bad_staple(
+			l->expiries, why.text + strnlen(why.text, strlen(path) + strlen(": ")),
+			why.item, path);
 	if (err)
 		return err;
 	certificates_keep_earlier(&l->c->staple_expiry, one->staple->expiry);
@@ -360,7 +368,8 @@ int lb_tls_certificates_load(struct lb_tls_certificates *c, SSL_CTX *ctx,
 			     struct lb_tls_problem *problem)
 {
 	const struct lb_certificate_config own = lb_config_own_certificate(config);
-	struct loading l = {c, SSL_CTX_get_security_level(ctx), expiries, problem};
+	struct loading l = {c, SSL_CTX_get_security_level(ctx), config->ocsp_optional, expiries,
+			    problem};
 	int err;
 
 	problem->item = SIZE_MAX;

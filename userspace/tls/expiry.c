@@ -318,6 +318,21 @@ int lb_expiry_add_staple(struct lb_expiries *list, int64_t begin, int64_t end, s
 	return expiry_add(list, &e);
 }
 
+int lb_expiry_add_bad_staple(struct lb_expiries *list, const char *why, size_t item,
+			     const char *path)
+{
+	struct lb_expiry e = {
+		.key = "ocsp",
+		.item = item,
+		.path = (char *)path,
+		.effect = "clients get the certificate without one",
+	};
+
+	if (asprintf(&e.what, "no usable OCSP response (%s)", why) < 0)
+		return -ENOMEM;
+	return expiry_add(list, &e);
+}
+
 void lb_expiries_fini(struct lb_expiries *list)
 {
 	for (size_t i = 0; i < list->count; i++) {

@@ -70,6 +70,9 @@ int lb_expiry_add_trust(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expiry_p
 /* An OCSP response that is valid from <begin> to <end>. */
 int lb_expiry_add_staple(struct lb_expiries *list, int64_t begin, int64_t end, size_t item,
 			 const char *path);
+/* A file that has no OCSP response that could be sent, because of <why>. */
+int lb_expiry_add_bad_staple(struct lb_expiries *list, const char *why, size_t item,
+			     const char *path);
 void lb_expiries_fini(struct lb_expiries *list);
 
 /*

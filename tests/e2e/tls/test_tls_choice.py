@@ -67,6 +67,30 @@ def test_each_certificate_of_a_name_has_its_own_ocsp_response(net, start, echo, 
     d.stop()
 
 
+def test_an_optional_ocsp_response_stops_neither_a_start_nor_a_renewal(net, daemon, echo, ca,
+                                                                       issued, folder):
+    def renew(one):
+        (certs / "a.pem").write_text(one.cert.read_text() + one.key.read_text())
+    certs = folder / "renewed"
+    certs.mkdir()
+    renew(issued["wild ec"])
+    (certs / "a.pem.ocsp").touch()
+    d = daemon({"acceleration": "relay", "rules": [{
+        "name": "r", "listen": f"{AT[0]}:{AT[1]}", "backends": ["10.81.1.2:7960"],
+        "tls": {"cert": str(certs), "ocsp_optional": True}}]}).start()
+    assert "a.pem.ocsp: there is no usable OCSP response (is no OCSP response (DER))" in d.log
+    assert not shake(net, AT, "-status")["stapled"]
+    shutil.copy(ca.ocsp(issued["wild ec"]), certs / "a.pem.ocsp")
+    d.ctl("reload")
+    assert shake(net, AT, "-status")["stapled"]
+    renew(issued["own ec"])
+    d.ctl("reload")
+    got = shake(net, AT, "-status")
+    assert (got["subject"], got["stapled"]) == ("own ec", None)
+    wait_until(lambda: "(is about another certificate)" in d.log, 5, "a warning")
+    d.stop()
+
+
 def test_names_replace_those_of_the_certificate_and_strict_sni_refuses_others(net, start, echo,
                                                                               issued):
     listed = [{**issued["own ec"].config(), "names": ["a.test", "*.b.test"]},

@@ -339,6 +339,9 @@ static const struct lb_schema_key tls_keys[] = {
 	 .help = "Further certificates. Each client gets one for the host name that it asks for "
 		 "(SNI), or the default certificate. A name may have one for each type of key, "
 		 "such as ECDSA and RSA."},
+	{"ocsp_optional", BOOL(lb_tls_config, ocsp_optional), .def = "false", RARE,
+	 .help = "Serve a certificate without an OCSP response if its file is missing or unusable, "
+		 "and warn. With `false`, such a file is an error."},
 	{"strict_sni", BOOL(lb_tls_config, strict_sni), .def = "false", RARE,
 	 .help = "Refuse clients that ask for no name, or for one that no certificate has."},
 	{"min_version", WORD(lb_tls_config, policy.min_version, tls_version_words), .def = "1.2",
