@@ -142,6 +142,11 @@ def test_haproxy_presents_the_same_certificates(net, same, files, serve, ca, iss
                            ("rsa.pem", "certs/b.pem"), ("ca.pem", "bundle.rsa.issuer"),
                            (ca.ocsp(issued["rsa"]), "bundle.rsa.ocsp")):
         shutil.copy(files / source, files / target)
+    # HAProxy starts in spite of an empty response, and one that is about another certificate.
+    (files / "bundle.ecdsa.ocsp").touch()
+    shutil.copy(ca.ocsp(issued["ec"]), files / "certs/a.crt.ocsp")
+    shutil.copy(files / "ca.pem", files / "bundle.ecdsa.issuer")
+    shutil.copy(files / "ca.pem", files / "certs/a.crt.issuer")
     (files / "list").write_text("# by name\nwild.crt\nrsa.pem listed.example\n")
     binds = ["crt wild.pem crt bundle", "crt certs/ strict-sni", f"crt-list {files}/list"]
     assert same(haproxy(files, [(f"ssl {bind}", SERVER) for bind in binds]), certificates(net)) == [

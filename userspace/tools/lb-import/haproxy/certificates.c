@@ -75,6 +75,9 @@ static void crt_look_into(struct lb_node *tls, const struct lb_stmt *s, const ch
 	if (crt_beside(s, path, "sctl"))
 		lb_remark_differs(s, "`crt`: the timestamps (.sctl) of %s are no longer sent",
 				  path);
+	/* HAProxy only warns about a response that it cannot use. */
+	if (!lb_node_get(tls, "ocsp_optional") && crt_beside(s, path, "ocsp"))
+		lb_node_word(tls, "ocsp_optional", "true");
 	if (!lb_node_get(tls, "dhparam") && crt_contains(s, path, "BEGIN DH PARAMETERS"))
 		lb_node_text(tls, "dhparam", path);
 }
