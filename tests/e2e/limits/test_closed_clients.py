@@ -5,12 +5,14 @@ import socket
 import ssl
 
 import pytest
+import yaml
 
 from lbtest import tls
 from lbtest.backends import Backend
+from lbtest.compared import IMPORTER
 from lbtest.daemon import rule
 from lbtest.net import BACKEND_ADDR, LB_ADDR
-from lbtest.process import wait_until
+from lbtest.process import run, wait_until
 from lbtest.tls_rule import ca, pair  # fixtures
 
 AT, BACK = (LB_ADDR[4], 6992), 7992
@@ -77,3 +79,11 @@ def test_a_closed_client_is_not_retried(net, daemon):
             finish(client, b"request")
             flow, = d.wait_flows(1)
         assert flow["reason"] == "reset_by_client" and "closed" in flow["detail"]
+
+
+@pytest.mark.parametrize("option, drop", [("", "without_data"), ("option abortonclose", "always")])
+def test_an_import_drops_the_clients_that_haproxy_drops(folder, option, drop):
+    (folder / "haproxy.cfg").write_text(
+        f"listen r\n bind :80\n timeout queue 5s\n {option}\n server a 10.0.0.1:80 maxconn 1\n")
+    imported = yaml.safe_load(run(IMPORTER, folder / "haproxy.cfg").stdout)
+    assert imported["rules"][0]["queue"]["drop_closed"] == drop

@@ -33,7 +33,7 @@ rules:
       - {name: pg1, addr: "10.0.0.1:5432"}
       - {name: pg2, addr: "10.0.0.2:5432"}
     backend_connection_limit: 100
-    queue: {max: 65535, timeout_ms: 4s}
+    queue: {drop_closed: without_data, max: 65535, timeout_ms: 4s}
     health_check:
       protocol: http
       method: GET

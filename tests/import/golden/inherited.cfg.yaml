@@ -25,7 +25,7 @@ rules:
       - {name: a, addr: "10.0.0.1:80"}
       - {name: b, addr: "10.0.0.2:80"}
     backend_connection_limit: 100
-    queue: {max: 65535, timeout_ms: 0}
+    queue: {drop_closed: without_data, max: 65535, timeout_ms: 0}
     health_check: {path: /shared, expect_status: [204]}
     max_connections: 50
     rule_queue: {max: 65535, timeout_ms: 0}

@@ -24,7 +24,7 @@ rules:
       - {name: a, addr: "10.0.2.1:6000", max_connections: 20}
       - {name: b, addr: "10.0.2.2:6000", max_connections: 20}
     balance: source_hash
-    queue: {max: 65535, timeout_ms: 0}
+    queue: {drop_closed: without_data, max: 65535, timeout_ms: 0}
     affinity_waits: true
     timeouts: {half_closed_ms: 2min, user_timeout_ms: 5s}
 

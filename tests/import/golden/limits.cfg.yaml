@@ -34,7 +34,7 @@ rules:
       - {name: a, addr: "10.0.1.1:5432"}
       - {name: b, addr: "10.0.1.2:5432"}
     backend_connection_limit: 50
-    queue: {max: 65535, timeout_ms: 4s}
+    queue: {drop_closed: without_data, max: 65535, timeout_ms: 4s}
     timeouts: {half_closed_ms: 2s, client_closed_ms: 5min}
     redispatch: false
     max_connections: 300
@@ -47,7 +47,7 @@ rules:
       - {name: a, addr: "10.0.2.1:6000", max_connections: 20}
       - {name: b, addr: "10.0.2.2:6000", max_connections: 30}
     balance: source_hash
-    queue: {max: 65535, timeout_ms: 30s}
+    queue: {drop_closed: without_data, max: 65535, timeout_ms: 30s}
     affinity_waits: true
     health_check: {interval_ms: 2s, fast_interval_ms: 2s, timeout_ms: 2s, fall: 3, rise: 2}
     affinity_retries: 3

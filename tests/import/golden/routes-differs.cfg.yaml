@@ -35,7 +35,7 @@ rules:
     backends:
       - {name: a, addr: "10.0.0.1"}
     backend_connection_limit: 100
-    queue: {max: 65535, timeout_ms: 0}
+    queue: {drop_closed: without_data, max: 65535, timeout_ms: 0}
     max_connections: 200
     rule_queue: {max: 65535, timeout_ms: 0}
 

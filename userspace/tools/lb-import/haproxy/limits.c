@@ -186,6 +186,16 @@ static void limits_own_queues(struct lb_node *pool, const struct lb_array *serve
 	}
 }
 
+/* HAProxy gives up a client that closes while it waits, unless it has data to pass on. */
+static void limits_closed_clients(struct lb_node *pool, const struct lb_haproxy_use *use,
+				  bool has_queue)
+{
+	if (lb_haproxy_option(use->backend, "abortonclose"))
+		lb_node_word(pool, "queue.drop_closed", "always");
+	else if (has_queue)
+		lb_node_word(pool, "queue.drop_closed", "without_data");
+}
+
 void lb_haproxy_server_limits(struct lb_node *pool, const struct lb_haproxy_use *use,
 			      const struct lb_array *servers)
 {
@@ -205,6 +215,7 @@ void lb_haproxy_server_limits(struct lb_node *pool, const struct lb_haproxy_use 
 			       agree ? "backend_connection_limit" : "max_connections", limit.max)
 			->from = limited;
 	}
+	limits_closed_clients(pool, use, limited);
 	if (!limited)
 		return;
 	if (use->is_repeated)
