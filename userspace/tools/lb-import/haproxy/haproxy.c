@@ -37,14 +37,14 @@
 	"option httpchk|option tcp-check|option mysql-check|option pgsql-check|"                 \
 	"option redis-check|option smtpchk|option ldap-check|option ssl-hello-chk|"              \
 	"option external-check|option spop-check|retry-on|tcp-request connection|"               \
-	"tcp-request session|tcp-request content|tcp-request inspect-delay"
+	"tcp-request session|tcp-request content|tcp-request inspect-delay|option abortonclose"
 #define PROXY_HARMLESS                                                                      \
 	"description|id|guid|stats|hash-type|fullconn|bind-process|grace|log-*|"            \
 	"error-log-format|unique-id-*|email-alert|load-server-state-from-file|"             \
 	"server-state-file-name|external-check|tcp-response inspect-delay|"                 \
 	"tcp-response content accept|option tcplog|option httplog|option httpslog|"         \
 	"option dontlog*|option log*|option contstats|option socket-stats|option splice-*|" \
-	"option tcp-smart-*|option abortonclose|option idle-close-on-response|"             \
+	"option tcp-smart-*|option idle-close-on-response|"                                 \
 	"rate-limit sessions 0|hash-balance-factor 0"
 /* HAProxy ignores these in `mode tcp`. */
 #define PROXY_HTTP                                                                             \
