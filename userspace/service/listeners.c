@@ -153,9 +153,8 @@ static void listen_log_refused(const struct listening *l)
 		       name, addr);
 	else if (l->err == -EADDRNOTAVAIL)
 		lb_err("rule %s: cannot listen on %s: %s; for one that comes later: "
-		       "net.ipv%d.ip_nonlocal_bind=1%s",
-		       name, addr, why, l->at.addr->sa.sa_family == AF_INET6 ? 6 : 4,
-		       lb_config_is_udp(l->at.config) ? "" : ", or nonlocal_bind: true");
+		       "net.ipv%d.ip_nonlocal_bind=1, or nonlocal_bind: true",
+		       name, addr, why, l->at.addr->sa.sa_family == AF_INET6 ? 6 : 4);
 	else
 		lb_err("rule %s: cannot listen on %s: %s", name, addr, why);
 	if (l->err == -EADDRINUSE && lb_config_wide_at(l->at.config, l->at.addr))

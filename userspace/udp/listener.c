@@ -128,7 +128,7 @@ int lb_udp_listener_new(struct lb_udp_listener **ret, const struct lb_rule *rule
 
 /* Binds a listener where the local <port> has a socket, or NULL. Returns the socket or -errno. */
 static int listener_bind_at(struct lb_bound *bound, const struct lb_addr *addr, bool shared,
-			    const struct lb_udp_port *port)
+			    bool nonlocal, const struct lb_udp_port *port)
 {
 	int beside = lb_bound_make_room(bound, addr, !shared && !port), fd;
 
@@ -137,7 +137,7 @@ static int listener_bind_at(struct lb_bound *bound, const struct lb_addr *addr, 
 	/* The flows of this port give way, but bind(2) needs SO_REUSEADDR at both sockets. */
 	if (port)
 		(void)listener_set(port->socket.fd, SOL_SOCKET, SO_REUSEADDR, 1);
-	fd = listener_bind(addr, shared, beside || port, false);
+	fd = listener_bind(addr, shared, beside || port, nonlocal);
 	if (port)
 		(void)listener_set(port->socket.fd, SOL_SOCKET, SO_REUSEADDR, 0);
 	if (beside)
@@ -146,25 +146,26 @@ static int listener_bind_at(struct lb_bound *bound, const struct lb_addr *addr, 
 }
 
 static int listener_bind_among_ports(struct lb_udp *u, struct lb_bound *bound,
-				     const struct lb_addr *addr, bool shared)
+				     const struct lb_addr *addr, bool shared, bool nonlocal)
 {
 	LB_UDP_LOCKED(lb_udp_ports_lock(u->ports));
 
-	return listener_bind_at(bound, addr, shared,
+	return listener_bind_at(bound, addr, shared, nonlocal,
 				lb_udp_ports_find(u->ports, lb_addr_port(addr)));
 }
 
 int lb_udp_listener_open(struct lb_udp_listener **ret, struct lb_udp *u, struct lb_bound *bound,
 			 const struct lb_rule *rule, const struct lb_addr *addr, bool shared)
 {
+	bool nonlocal = rule->config->nonlocal_bind;
 	int fd, err;
 
 	if (u) {
 		lb_udp_close_flow_sockets(u, lb_addr_port(addr));
 		lb_udp_range_yield(u, lb_addr_port(addr));
 	}
-	fd = u ? listener_bind_among_ports(u, bound, addr, shared)
-	       : listener_bind_at(bound, addr, shared, NULL);
+	fd = u ? listener_bind_among_ports(u, bound, addr, shared, nonlocal)
+	       : listener_bind_at(bound, addr, shared, nonlocal, NULL);
 	if (fd < 0)
 		return fd;
 	err = lb_udp_listener_new(ret, rule, addr, fd);

@@ -6,7 +6,7 @@ import pytest
 
 from lbtest import dns
 from lbtest.daemon import rule
-from lbtest.net import LB, LB_ADDR
+from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import wait_until
 from lbtest.reloading import LISTEN, addr, config, echo, reload  # echo is a fixture
 from lbtest.udp import open_socket
@@ -64,5 +64,25 @@ def test_nonlocal_bind_waits_for_an_address(daemon, net, echo, address, listen, 
     net.ip(LB, f"addr add {address}{more} dev lb0")
     try:
         assert is_served(net, address)
+    finally:
+        net.ip(LB, f"addr del {address}{more.split()[0]} dev lb0")
+
+
+@pytest.mark.parametrize(("address", "listen", "more"), [
+    ("10.81.0.78", "10.81.0.78", "/32"), ("fd81::78", "[fd81::78]", "/128 nodad")])
+def test_nonlocal_bind_waits_for_an_address_of_udp(daemon, net, address, listen, more):
+    backend, own = BACKEND_ADDR[4], CLIENT_ADDR[6 if ":" in address else 4]
+    daemon(config(rule("r", f"{listen}:{LISTEN}", [f"{backend}:{LISTEN}"], protocol="udp",
+                       nonlocal_bind=True), acceleration="relay")).start()
+    net.ip(LB, f"addr add {address}{more} dev lb0")
+    try:
+        with open_socket(net, BACKEND, backend, LISTEN) as server, \
+                open_socket(net, CLIENT, own) as client:
+            server.settimeout(10)
+            client.settimeout(10)
+            client.connect((address, LISTEN))
+            client.send(b"ping")
+            server.sendto(b"pong", server.recvfrom(16)[1])
+            assert client.recv(16) == b"pong"
     finally:
         net.ip(LB, f"addr del {address}{more.split()[0]} dev lb0")

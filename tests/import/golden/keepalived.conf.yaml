@@ -1,7 +1,6 @@
 # Imported from original. `man lb-import` says what differs for every file.
 # original:5: note: `vrrp_instance`: keepalived goes on moving the addresses: remove only its
 #   virtual servers
-# original:5: note: `vrrp_instance`: for UDP, the standby needs the sysctl ip_nonlocal_bind
 # original:2: note: left out, because clients do not notice it: global_defs but lvs_timeouts (line
 #   2)
 
@@ -9,6 +8,7 @@ defaults:
   health_check: {timeout_ms: 5s, fall: 4}
   retries: 0
   source: client
+  nonlocal_bind: true
 
 rules:
   # original:13: note: `lb_kind`: backends see the client's address, but over TCP another port. They
@@ -35,7 +35,6 @@ rules:
     on_up: reset_backups
     redispatch: false
     timeouts: {connect_ms: 1min, idle_ms: 1h, half_closed_ms: 7s}
-    nonlocal_bind: true
 
   # original:39: note: `virtual_server`: backends see the client's address, but over TCP another
   #   port. They must answer through this host, which needs no rule that marks packets

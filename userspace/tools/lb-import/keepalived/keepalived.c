@@ -335,13 +335,8 @@ static void keepalived_listen_on_standby(const struct lb_stmt *vrrp)
 {
 	const struct lb_node *rules = lb_node_get(vrrp->job->root, "rules");
 
-	vrrp->job->rule = NULL;
 	lb_node_each (rule, rules)
-		if (lb_node_get(rule, "protocol"))
-			lb_remark_note(vrrp,
-				       "for UDP, the standby needs the sysctl ip_nonlocal_bind");
-		else
-			lb_node_word(rule, "nonlocal_bind", "true");
+		lb_node_word(rule, "nonlocal_bind", "true");
 }
 
 void lb_keepalived_translate(const struct lb_stmt *root)
