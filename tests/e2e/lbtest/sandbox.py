@@ -78,6 +78,8 @@ class Sandbox:
         cert, key = self.pair.cert.read_text(), self.pair.key.read_text()
         for text, *names in (
                 (cert, "lb/default.pem", "lb/shop.pem", "lb/own.pem"),
+                (cert, "lb/shop-ecdsa.pem", "lb/shop-rsa.pem"),
+                (key, "lb/shop-ecdsa.key", "lb/shop-rsa.key"),
                 (cert, *(f"layer4-lb/tls/{site}.crt" for site in _SITES)),
                 (key, *(f"layer4-lb/tls/{site}.key" for site in _SITES)),
                 (key, "lb/default.key", "lb/shop.key", "lb/own.key", "layer4-lb/site.key"),
