@@ -132,6 +132,25 @@ def a_sticky_client_keeps_only_a_backend_that_it_had_before(s):
 
 
 @table.row
+def a_sticky_client_keeps_a_backend_that_goes_down_while_no_other_is_up(s):
+    def wait_eligible(count):
+        wait_until(lambda: s.daemon.ctl("status")["rules"][0]["backends_eligible"] == count, 5,
+                   f"{count} backends are up")
+    start(s, backends=[A], balance="first", sticky={"enabled": True},
+          health_check=CHECKED["health_check"])
+    assert next_gets(s) == "A"
+    s.reload(backends=[B, A])
+    client = failing_client(s)
+    s.servers["C"].close()
+    wait_eligible(0)
+    assert answer_for(client, "connect_failed") == "reset"
+    s.serve("A")
+    s.serve("C")
+    wait_eligible(2)
+    assert next_gets(s) == "A"
+
+
+@table.row
 def without_backoff_every_ejection_lasts_as_long(s):
     def ejections():
         assert next_gets(s) == "B"

@@ -95,16 +95,21 @@ static void connect_note_error(struct lb_session *s, int error)
 
 /*
  * Whether the sticky client forgets s->backend, which has failed. With `redispatch: false` it keeps
- * one that it had before this connection until that is down, as in HAProxy. With
- * `affinity_retries` it does so until these are used up.
+ * one that it had before this connection, as in HAProxy: while that is down, the selection moves
+ * the client if another one can serve it. With `affinity_retries` it keeps it until these are used
+ * up.
  */
 static bool connect_moves_sticky(const struct lb_session *s)
 {
-	bool leaves = s->served_by->config->redispatch && !lb_plan_keeps_own(s);
+	const struct lb_rule_config *config = s->served_by->config;
 
-	return s->sticky &&
-	       (leaves || connect_is_down(s) ||
-		lb_sticky_identity(s->sticky->table, s->backend) != s->plan.sticky_before);
+	if (!s->sticky)
+		return false;
+	/* In a shared table, the client's other flows would hold it at a backend that is down. */
+	if (config->sticky.table && connect_is_down(s) && lb_sticky_has_other_flows(s->sticky))
+		return true;
+	return (config->redispatch && !lb_plan_keeps_own(s)) ||
+	       lb_sticky_identity(s->sticky->table, s->backend) != s->plan.sticky_before;
 }
 
 /*
