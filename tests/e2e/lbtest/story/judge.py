@@ -37,9 +37,12 @@ def told(counts):
 class Verdict:
     """The comparisons of one act. Each yields a text for each difference."""
 
-    def __init__(self, plan, act, usual):
-        """<usual>: the servers that have clients of the original while all is well."""
-        self.plan, self.act, self.usual = plan, act, usual
+    def __init__(self, plan, act, before, usual):
+        """
+        <before>: the previous act. <usual>: the servers that have clients of the original while
+        all is well.
+        """
+        self.plan, self.act, self.before, self.usual = plan, act, before, usual
         self.original, self.imported = act.records
         self.slack = SLACK + 2 * act.stall
         # A wait. A refused attempt is repeated after its time limit, or after at most a second.
@@ -124,13 +127,33 @@ class Verdict:
         if first and second and first != second:
             yield f"checks come to {first} from the original, to {second} from the import"
 
+    def _displaced(self, side):
+        """
+        Servers go down and return one by one, as their checks happen to run. Returns (client,
+        server) for those who got one of them while their own was down. A stick table keeps it.
+        """
+        if self.act.kind != "return":
+            return set()
+        outage, record = self.before.records[side], self.act.records[side]
+        own, victims = {visit.source: visit.server for visit in record.earlier}, self.plan.victims
+
+        def was_down(name, when):
+            since = next((at for at, server, up in outage.changes if server == name and not up),
+                         math.inf)
+            return since - self.slack < when < self.act.began + self._noticed(record, name)
+        return {(visit.source, visit.server) for visit in outage.stream + record.stream
+                if visit.server in victims and own.get(visit.source) in victims
+                and was_down(own[visit.source], visit.began)}
+
     def affinity(self):
-        def moved(record):
-            return sum(a.server != b.server for a, b in zip(record.earlier, record.census)
+        def moved(side):
+            record, displaced = self.act.records[side], self._displaced(side)
+            return sum(a.server != b.server and (b.source, b.server) not in displaced
+                       for a, b in zip(record.earlier, record.census)
                        if a.server and b.server and a.server not in spared)
         spared = self.plan.victims if self.act.kind == "outage" else ()
-        if self.plan.affinity and not moved(self.original) and moved(self.imported):
-            yield f"{moved(self.imported)} clients change their server, with the original none"
+        if self.plan.affinity and not moved(0) and moved(1):
+            yield f"{moved(1)} clients change their server, with the original none"
 
     def _with_twins(self):
         """
@@ -208,10 +231,10 @@ def differences(plan, acts):
     usual = {visit.server for act in acts if act.kind == "calm"
              for visit in act.records[0].census}
     found, stall = [], 0
-    for act in acts:
+    for before, act in zip([None, *acts], acts):
         # An earlier stall may have left the sides in different states.
         stall = max(stall, act.stall)
-        verdict = Verdict(plan, act, usual)
+        verdict = Verdict(plan, act, before, usual)
         found += [Difference(act.name, kind, text, stall > STALL)
                   for kind in verdict.kinds() for text in getattr(verdict, kind)()]
     return found
