@@ -71,6 +71,9 @@ class Composer:
         elif self.maybe(0.6):
             self.setting("proxy_responses 0")
             self.plan.client = Client("udp", one_way=True)
+        else:
+            # nginx counts a refusal, and then a probe's success, only when the session times out.
+            self.plan.recover += 2
         if self.maybe(0.2):
             self.setting("proxy_requests 1")
 
