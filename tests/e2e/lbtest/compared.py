@@ -95,6 +95,7 @@ class Server:
 def start_haproxy(stage, file):
     if not shutil.which("haproxy"):
         pytest.skip("haproxy is not installed")
+    # Never stop it with SIGUSR1: 2.6 may crash as it exits, and the kernel's log then fails a test.
     return (stage.spawn("haproxy", "-db", "-f", file),
             lambda letter: rf"Server \S+/{letter.lower()} is (UP|DOWN)")
 
