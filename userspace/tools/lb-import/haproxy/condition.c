@@ -29,7 +29,7 @@ static struct lb_haproxy_test *condition_read_test(const struct lb_stmt *at,
 			t->method = flag;
 	}
 	for (; i < end; i++)
-		lb_job_push(s->job, &t->values, lb_stmt_fixed(s, lb_stmt_word(s, i)));
+		lb_job_push(s->job, &t->values, lb_stmt_word(s, i));
 	return t;
 }
 
@@ -85,7 +85,7 @@ static struct lb_haproxy_term *condition_read_term(const struct lb_stmt *s, size
 	return term;
 }
 
-struct lb_haproxy_condition lb_haproxy_condition(const struct lb_stmt *s)
+struct lb_haproxy_condition lb_haproxy_condition_as_written(const struct lb_stmt *s)
 {
 	size_t start = lb_stmt_search(s, 1, "if|unless");
 	struct lb_haproxy_condition c = {s, .negated = !strcmp(lb_stmt_word(s, start), "unless")};
@@ -104,6 +104,21 @@ struct lb_haproxy_condition lb_haproxy_condition(const struct lb_stmt *s)
 		((struct lb_haproxy_term *)clause->at[0])->negated ^= true;
 		c.negated = false;
 	}
+	return c;
+}
+
+static bool condition_fix_values(const struct lb_haproxy_test *t)
+{
+	for (size_t i = 0; i < t->values.count; i++)
+		t->values.at[i] = (void *)lb_stmt_fixed(t->s, t->values.at[i]);
+	return false; /* go on to the next test */
+}
+
+struct lb_haproxy_condition lb_haproxy_condition(const struct lb_stmt *s)
+{
+	struct lb_haproxy_condition c = lb_haproxy_condition_as_written(s);
+
+	lb_haproxy_condition_has(&c, condition_fix_values);
 	return c;
 }
 

@@ -3,6 +3,8 @@
 
 #include <string.h>
 
+#include "tools/lb-import/haproxy/routing.h"
+
 #define CLAUSES_MAX 64
 
 #define UNKNOWN ((struct lb_health_condition){.unknown = true})
@@ -133,7 +135,7 @@ struct lb_health_condition lb_health_not(struct lb_job *job, struct lb_health_co
 	return all;
 }
 
-/* --- expressions ------------------------------------------------------------------------------ */
+/* --- tests ------------------------------------------------------------------------------------ */
 
 bool lb_health_covers(const char *pattern, const char *paths)
 {
@@ -144,39 +146,41 @@ bool lb_health_covers(const char *pattern, const char *paths)
 	return !strcmp(pattern, paths);
 }
 
-/* The words from <i> to before <end> are paths, or with <prefix> their beginnings. */
-static struct lb_health_condition health_paths(const struct reading *r, const struct lb_stmt *s,
-					       size_t i, size_t end, bool prefix)
+/* The values of <t> are paths, or with <prefix> their beginnings. */
+static struct lb_health_condition health_paths(const struct reading *r,
+					       const struct lb_haproxy_test *t, bool prefix)
 {
+	struct lb_job *job = t->s->job;
 	bool matches = false;
 
-	for (; i < end; i++) {
-		const char *word = lb_stmt_word(s, i);
-		const char *pattern = lb_job_print(s->job, "%s%s", word, prefix ? "*" : "");
+	for (size_t i = 0; i < t->values.count; i++) {
+		const char *word = t->values.at[i];
+		const char *pattern = lb_job_print(job, "%s%s", word, prefix ? "*" : "");
 
 		if (strpbrk(word, "?*") || (word[0] != '/' && !lb_word_has_variable(word)))
 			return UNKNOWN;
 		if (r->patterns)
-			lb_job_push(s->job, r->patterns, pattern);
+			lb_job_push(job, r->patterns, pattern);
 		matches |= lb_health_covers(pattern, r->paths);
 	}
-	return lb_health_constant(s->job, matches);
+	return lb_health_constant(job, matches);
 }
 
-/* The words from <i> to before <end> compare the servers of <backend> with a number. */
-static struct lb_health_condition health_servers(const struct lb_stmt *s, size_t i, size_t end,
+/* The values of <t> compare the servers of <backend> with a number. */
+static struct lb_health_condition health_servers(const struct lb_haproxy_test *t,
 						 const char *backend)
 {
-	const char *relation = end - i == 2 ? lb_stmt_word(s, i) : "eq";
-	const char *number = lb_stmt_fixed(s, lb_stmt_word(s, end - 1));
+	const size_t count = t->values.count;
+	const char *relation = count == 2 ? t->values.at[0] : "eq";
+	const char *number = count ? lb_stmt_fixed(t->s, t->values.at[count - 1]) : "";
 	struct lb_health_term term = {backend, .negated = lb_word_among(relation, "ge|gt")};
 
-	if (i == end || end - i > 2 || !lb_word_digits(&number, &term.servers) || *number)
+	if (!count || count > 2 || !lb_word_digits(&number, &term.servers) || *number)
 		return UNKNOWN;
 	if (!lb_word_among(relation, term.servers ? "lt|le|ge|gt" : "lt|le|ge|gt|eq"))
 		return UNKNOWN;
 	term.servers += lb_word_among(relation, "le|gt|eq");
-	return health_single(s->job, term);
+	return health_single(t->s->job, term);
 }
 
 /* `srv_is_up(BACKEND/SERVER)` counts the servers too, if the backend has no other one. */
@@ -190,85 +194,59 @@ static bool health_has_one_server(const struct lb_stmt *s, const char *backend)
 	return count == 1;
 }
 
-/* The fetch in word number <i> of <s>, with its flags and patterns up to before <end>. */
-static struct lb_health_condition health_expression(const struct reading *r,
-						    const struct lb_stmt *s, size_t i, size_t end)
+static struct lb_health_condition health_test(const struct reading *r,
+					      const struct lb_haproxy_test *t)
 {
-	const char *fetch = lb_stmt_word(s, i), *method = "", *open = strchr(fetch, '(');
+	const struct lb_stmt *s = t->s;
+	const char *fetch = t->fetch, *method = t->method, *open = strchr(fetch, '(');
 	const char *backend =
 		open ? lb_stmt_fixed(s, lb_job_copy(s->job, open + 1, strcspn(open + 1, "/)")))
 		     : "";
 
-	for (i++; i < end && lb_word_among(lb_stmt_word(s, i), "-i|-m|--"); i++)
-		if (!strcmp(lb_stmt_word(s, i), "-m") && i + 1 < end)
-			method = lb_stmt_word(s, ++i);
-	if (strchr(fetch, ','))
+	if (strchr(fetch, ',') || t->files.count)
 		return UNKNOWN;
-	/* A daemon that stops fails its probes anyway. */
-	if (i == end && lb_word_among(fetch, "always_true|always_false|stopping"))
-		return lb_health_constant(s->job, !strcmp(fetch, "always_true"));
 	if (lb_word_among(fetch, "path|url|path_beg|url_beg") && lb_word_among(method, "|str|beg"))
-		return health_paths(r, s, i, end,
+		return health_paths(r, t,
 				    method[0] ? method[0] == 'b' : strchr(fetch, '_') != NULL);
 	if (lb_word_after(fetch, "nbsrv(") && lb_word_among(method, "|int"))
-		return health_servers(s, i, end, backend);
-	if (i == end && ((lb_word_after(fetch, "nbsrv(") && !strcmp(method, "bool")) ||
-			 (lb_word_after(fetch, "srv_is_up(") && health_has_one_server(s, backend))))
+		return health_servers(t, backend);
+	if (t->values.count)
+		return UNKNOWN;
+	if (lb_word_among(fetch, "always_true|req.proto_http"))
+		return lb_health_constant(s->job, true);
+	/* A daemon that stops fails its probes anyway. */
+	if (lb_word_among(fetch, "always_false|stopping"))
+		return lb_health_constant(s->job, false);
+	if ((lb_word_after(fetch, "nbsrv(") && !strcmp(method, "bool")) ||
+	    (lb_word_after(fetch, "srv_is_up(") && health_has_one_server(s, backend)))
 		return health_single(s->job, (struct lb_health_term){backend, 1, true});
 	return UNKNOWN;
 }
 
-static struct lb_health_condition health_acl(const struct reading *r, const struct lb_stmt *s,
-					     const char *name)
+static struct lb_health_condition health_clause(const struct reading *r, struct lb_job *job,
+						const struct lb_array *clause)
 {
-	struct lb_health_condition any = {0};
-	bool found = false;
+	struct lb_health_condition all = lb_health_constant(job, true);
 
-	for (const struct lb_stmt *proxy = s->parent; proxy; proxy = proxy->inherits)
-		lb_stmt_each (acl, proxy) {
-			if (!lb_stmt_is(acl, "acl") || strcmp(lb_stmt_word(acl, 1), name))
-				continue;
-			found = true;
-			any = lb_health_or(s->job, any,
-					   health_expression(r, acl, 2, acl->words.count));
-		}
-	if (found)
-		return any;
-	if (lb_word_among(name, "TRUE|HTTP|FALSE"))
-		return lb_health_constant(s->job, strcmp(name, "FALSE"));
-	return UNKNOWN;
+	for (size_t i = 0; i < clause->count; i++) {
+		const struct lb_haproxy_term *term = clause->at[i];
+		struct lb_health_condition any = {0};
+
+		for (size_t j = 0; j < term->tests.count; j++)
+			any = lb_health_or(job, any, health_test(r, term->tests.at[j]));
+		all = lb_health_and(job, all, term->negated ? lb_health_not(job, any) : any);
+	}
+	return all;
 }
 
 struct lb_health_condition lb_health_condition_of(const struct lb_stmt *s, const char *paths,
 						  struct lb_array *patterns)
 {
 	const struct reading r = {paths, patterns};
-	const size_t first = lb_stmt_search(s, 1, "if|unless");
-	struct lb_health_condition any = {0}, all = lb_health_constant(s->job, true);
-	bool negated = false;
+	const struct lb_haproxy_condition c = lb_haproxy_condition_as_written(s);
+	struct lb_health_condition any = {0};
 
-	for (size_t i = first + 1; first && i < s->words.count; i++) {
-		const char *word = lb_stmt_word(s, i);
-		size_t end = i;
-		struct lb_health_condition one;
-
-		if (!strcmp(word, "||") || lb_word_among(word, "or|OR")) {
-			any = lb_health_or(s->job, any, all);
-			all = lb_health_constant(s->job, true);
-			continue;
-		}
-		for (; *word == '!'; word++)
-			negated = !negated;
-		if (!*word)
-			continue;
-		if (!strcmp(word, "{"))
-			end = lb_stmt_search(s, i + 1, "}") ?: s->words.count;
-		one = end > i ? health_expression(&r, s, i + 1, end) : health_acl(&r, s, word);
-		all = lb_health_and(s->job, all, negated ? lb_health_not(s->job, one) : one);
-		negated = false;
-		i = end;
-	}
-	any = lb_health_or(s->job, any, all);
-	return first && !strcmp(lb_stmt_word(s, first), "unless") ? lb_health_not(s->job, any)
-								  : any;
+	for (size_t i = 0; i < c.clauses.count; i++)
+		any = lb_health_or(s->job, any, health_clause(&r, s->job, c.clauses.at[i]));
+	return c.negated ? lb_health_not(s->job, any) : any;
 }

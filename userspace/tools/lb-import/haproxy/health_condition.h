@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Reads the conditions of a frontend that answers by itself. They ask for the request's path and
- * for the number of servers that are up. For a given path, only the latter remains.
+ * Evaluates the conditions of a frontend that answers by itself. They ask for the request's path
+ * and for the number of servers that are up. For a given path, only the latter remains.
  */
 #ifndef LB_TOOLS_LB_IMPORT_HAPROXY_HEALTH_CONDITION_H
 #define LB_TOOLS_LB_IMPORT_HAPROXY_HEALTH_CONDITION_H

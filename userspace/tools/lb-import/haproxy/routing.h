@@ -65,6 +65,8 @@ struct lb_haproxy_condition {
 };
 
 /* Reads the `if` or `unless` of <s>. Without one, there is a clause without terms. */
+struct lb_haproxy_condition lb_haproxy_condition_as_written(const struct lb_stmt *s);
+/* The same, but environment variables in the tests' values are replaced. */
 struct lb_haproxy_condition lb_haproxy_condition(const struct lb_stmt *s);
 /* Where <c> holds. A clause that routes cannot say is left out, and sets *unknown to its fetch. */
 const struct lb_choice *lb_haproxy_condition_holds(const struct lb_haproxy_condition *c,
