@@ -17,12 +17,12 @@ defaults:
 rules:
   # original:11: differs: `use_backend`: app gets no clients by this test of `path_beg`, which
   #   routes cannot make [routing]
+  # original:15: differs: `mode http` becomes TCP: connections are balanced, not requests, and
+  #   nothing is read or changed [routing]
   # original:16: differs: `server`: the option `agent-check` has no counterpart and is left out
   #   [routing]
   # original:17: differs: `server`: `send-proxy` holds for all servers together, so it is that of a
   #   [routing]
-  # original:15: differs: `mode http` becomes TCP: connections are balanced, not requests, and
-  #   nothing is read or changed [other]
   # original:18: note: `server`: the daemon's user must be allowed to write to /run/c.sock
   - name: web
     listen: "0.0.0.0:80"

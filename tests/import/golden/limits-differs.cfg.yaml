@@ -11,7 +11,7 @@ rules:
   # original:10: differs: `server`: the option `tcp-ut` now also ends the connection of a client
   #   that acknowledges nothing for this time [outage]
   # original:10: differs: `server`: the option `maxqueue` is left out: any number of clients may
-  #   wait for their server [other]
+  #   wait for their server [routing]
   # original:7: differs: `bind`: the option `maxconn` is left out: all addresses of a rule share one
   #   limit [timing]
   # original:11: differs: `server`: the option `minconn` is left out: the server has its `maxconn`

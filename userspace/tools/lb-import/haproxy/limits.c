@@ -180,7 +180,7 @@ static void limits_own_queues(struct lb_node *pool, const struct lb_array *serve
 		struct limit waiting = limits_of_option(servers->at[i], "maxqueue");
 
 		if (waiting.from && limits_of_server(servers->at[i]).from)
-			lb_remark_differs(waiting.from,
+			lb_remark_routing(waiting.from,
 					  "the option `maxqueue` is left out: any number of "
 					  "clients may wait for their server");
 	}

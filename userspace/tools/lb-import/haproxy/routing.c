@@ -214,7 +214,7 @@ static void routing_account_for(struct routing *r, const struct lb_stmt *proxy)
 	const struct lb_stmt *mode = lb_stmt_setting(proxy, "mode");
 
 	if (lb_haproxy_is_http(proxy))
-		lb_remark_differs(mode->parent == proxy ? mode : proxy,
+		lb_remark_routing(mode->parent == proxy ? mode : proxy,
 				  "`mode http` becomes TCP: connections are balanced, not "
 				  "requests, and nothing is read or changed");
 	lb_job_push(proxy->job, r->used, proxy);
@@ -392,9 +392,10 @@ static void routing_check_watched(const struct routing *r, const struct lb_choic
 
 			if (t &&
 			    (t->spare || lb_haproxy_group_backend(t->first) != r->watched.at[i]))
-				lb_remark_differs(r->watched.at[i],
-						  "`tcp-request` rules no longer depend on whether "
-						  "this backend is up");
+				lb_remark_security(
+					r->watched.at[i],
+					"`tcp-request` rules no longer depend on whether "
+					"this backend is up");
 		}
 }
 
