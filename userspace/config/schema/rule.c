@@ -476,7 +476,8 @@ static const struct lb_schema_key health_check_keys[] = {
 	{"interval_ms", MS(lb_health_check_config, interval_ms), RANGE(10, DAY), .def = "5s",
 	 EVERY_PATH, .help = "Time between two checks of a backend."},
 	{"fast_interval_ms", MS(lb_health_check_config, fast_interval_ms), RANGE(10, DAY), RARE,
-	 .otherwise = "`interval_ms` divided by `fall` or `rise`", EVERY_PATH,
+	 .otherwise = "`interval_ms`, divided by `fall` or `rise` if that is at most 100",
+	 EVERY_PATH,
 	 .help = "Time between checks while a backend is about to go down or come up, that is, "
 		 "until `fall` or `rise` is reached."},
 	{"down_interval_ms", MS(lb_health_check_config, down_interval_ms), RANGE(10, DAY), RARE,
