@@ -6,7 +6,6 @@ import select
 import shutil
 import socket
 import ssl
-import struct
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -19,6 +18,7 @@ from lbtest.compared import IMPORTER
 from lbtest.daemon import rule
 from lbtest.net import BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import run, wait_until
+from lbtest.scene import abort
 from lbtest.takeover import successor, wait_ended
 from lbtest.versions import releases, with_version
 
@@ -65,11 +65,6 @@ def connect(net):
 def read_all(conn):
     with conn.makefile("rb") as stream:
         return stream.read()
-
-
-def reset(conn):
-    conn.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-    conn.close()
 
 
 def exchange(client, conn):
@@ -145,7 +140,7 @@ def test_ends_are_passed_on_as_over_tcp(net, daemon, listen):
         ends_with("done")
     with connect(net) as client, accept(server) as conn:
         exchange(client, conn)
-        reset(client)
+        abort(client)
         assert read_all(conn) == b""
     ends_with("reset_by_client")
 
