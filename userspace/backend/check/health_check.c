@@ -12,9 +12,9 @@
 #include "base/clock.h"
 #include "base/hash.h"
 #include "base/server_addr.h"
+#include "base/unix_addr.h"
 #include "config/probe.h"
 #include "tls/for_checks.h"
-#include "base/unix_addr.h"
 
 /* Host names have 253 characters at most, and `host` has 255. */
 #define NAME_BYTES 256

@@ -67,7 +67,7 @@ def compare(plan, folder, pem, story=Story, codes=(0,)):
     """
     file = write_file(plan, folder)
     done = import_file(file)
-    result, suspects = Result(plan.name, done.returncode, done.stderr), None
+    result, suspects = Result(plan.name, done.returncode, done.stderr), set()
     for _ in range(TELLINGS if done.returncode in codes else 0):
         try:
             acts = asyncio.run(tell(plan, file, done.stdout, pem, story))
@@ -77,7 +77,7 @@ def compare(plan, folder, pem, story=Story, codes=(0,)):
             return result
         found = judge.differences(plan, acts)
         sure = [d for d in found if not d.doubtful]
-        found = sure or [d for d in found if suspects is None or (d.act, d.kind) in suspects]
+        found = sure or [d for d in found if not suspects or (d.act, d.kind) in suspects]
         suspects = {(d.act, d.kind) for d in found}
         result.differences = [f"{d.act}: {d.kind}: {d.text}" for d in found]
         result.report = "\n".join([

@@ -46,8 +46,8 @@ class Wire:
         return asyncio.get_running_loop().sock_recv(self.sock, 16384)
 
     def _flush(self):
-        if self.outgoing.pending:
-            self.sock.send(self.outgoing.read())
+        if data := self.outgoing.read():
+            self.sock.send(data)
 
     async def _drive(self, step):
         while True:

@@ -443,6 +443,7 @@ const struct lb_choice *lb_haproxy_test(const struct lb_haproxy_test *test,
 				return NULL;
 		for (size_t j = 0; j < lines.count; j++)
 			lb_job_push(f.s->job, &f.values, ((struct lb_array *)lines.at[j])->at[0]);
+		/* cppcheck-suppress returnDanglingLifetime ; the result is memory of the job */
 		return fetches[i].read(&f);
 	}
 	return NULL;

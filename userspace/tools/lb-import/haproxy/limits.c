@@ -165,7 +165,9 @@ static struct limit limits_of_server(const struct lb_haproxy_server *server)
 	if (least.from && least.max < most.max)
 		lb_remark_timing(least.from, "the option `minconn` is left out: the server has its "
 					     "`maxconn` at any load, so fewer clients wait");
-	return process.from && process.max <= most.max ? (struct limit){0} : most;
+	if (process.from && process.max <= most.max)
+		return (struct limit){0};
+	return most;
 }
 
 /* Only a client that must have a certain server waits in the queue of that server. */

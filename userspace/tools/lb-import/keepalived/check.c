@@ -210,8 +210,8 @@ static void checker_timing(struct lb_node *own, const struct lb_stmt *checker)
 					    : http ? 3 * LB_SECOND
 						   : LB_SECOND);
 
-	if (http)
-		retry = lb_stmt_find(checker, "retry|nb_get_retry") ?: retry;
+	if (http && lb_stmt_find(checker, "retry|nb_get_retry"))
+		retry = lb_stmt_find(checker, "retry|nb_get_retry");
 	lb_node_time(own, "interval_ms", loop);
 	lb_node_time(own, "fast_interval_ms", pause > 10 ? pause : 10);
 	if (http && pause > loop)
