@@ -744,7 +744,8 @@ static const struct lb_schema_key rule_keys[] = {
 	 .help = "Address and port where clients connect, or a list of them. `:80` means port "
 		 "80 on every IPv4 address. An IPv6 address accepts IPv6 clients only. "
 		 "`10.0.0.1:8000-8010` is a range of eleven ports."},
-	{"nonlocal_bind", BOOL(lb_rule_config, nonlocal_bind), .def = "false", EVERY_PATH, TCP_UDP,
+	{"nonlocal_bind", BOOL(lb_rule_config, nonlocal_bind), .def = "false", RARE, EVERY_PATH,
+	 TCP_UDP,
 	 .help = "Listen also at addresses that this host does not have yet, such as one that "
 		 "keepalived moves. See docs/ha.md."},
 	{"protocol", WORD(lb_rule_config, protocol, protocol_words), .def = "tcp", EVERY_PATH,
@@ -926,7 +927,7 @@ static const struct lb_schema_key rule_keys[] = {
 	 TCP_UDP,
 	 .help = "File with more entries for `deny_list`, one per line. `#` and `;` begin a "
 		 "comment."},
-	{"acl_reset", BOOL(lb_rule_config, acl_reset), .def = "false", EVERY_PATH,
+	{"acl_reset", BOOL(lb_rule_config, acl_reset), .def = "false", RARE, EVERY_PATH,
 	 TCP_ONLY("a denied datagram never gets an answer"), HARMLESS,
 	 .help = "Accept the clients that the access lists deny, and reset them at once. With "
 		 "`false` the kernel drops their first packet, which costs less."},
