@@ -321,6 +321,17 @@ static void check_dialogue(struct check *c)
 				  "sticky clients now leave a server that answers 404 too");
 }
 
+/* A pool may have only some servers of its backend: those that a `use-server` selects. */
+static bool check_is_used(const struct lb_stmt *backend)
+{
+	struct lb_array all = lb_haproxy_servers(backend);
+
+	for (size_t i = 0; i < all.count; i++)
+		if (lb_haproxy_server_option(all.at[i], "check"))
+			return true;
+	return false;
+}
+
 void lb_haproxy_check(struct lb_node *pool, const struct lb_haproxy_use *use,
 		      const struct lb_array *servers)
 {
@@ -331,7 +342,7 @@ void lb_haproxy_check(struct lb_node *pool, const struct lb_haproxy_use *use,
 
 	for (size_t i = 0; i < servers->count; i++)
 		check_add_server(&c, servers->at[i]);
-	if (own && c.dialogue.backend != use->backend)
+	if (own && c.dialogue.backend != use->backend && !check_is_used(use->backend))
 		lb_remark_note(own, "this check is left out: no server has `check`");
 	if (!c.targets.count)
 		return;
