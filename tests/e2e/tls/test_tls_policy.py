@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
 """What handshakes agree on, with clients and with backends: versions, ciphers, groups and names."""
+import contextlib
 import json
 import random
 import socket
@@ -9,6 +10,7 @@ import struct
 import pytest
 
 from lbtest import tls
+from lbtest.backends import Backend
 from lbtest.certs import Authority
 from lbtest.daemon import rule
 from lbtest.handshake import has_post_quantum, shake
@@ -227,6 +229,21 @@ def test_a_name_of_the_clients_choice_does_not_count_against_a_backend(net, star
         assert d.wait_flows(count + 1)[-1]["reason"] == "backend_tls_failed"
         assert d.metric("l4lb_backend_connect_failures_total") == count
     d.stop()
+
+
+def test_a_client_does_not_stick_to_a_backend_that_refused_its_name(net, daemon, serve, ca, pair):
+    serve(telling(ca.issue("other.example")))
+    with contextlib.closing(Backend(net, BACK + 1, telling(pair))):
+        d = daemon({"acceleration": "relay", "rules": [rule(
+            "r", f"{AT[0]}:{AT[1]}", [f"{BACKEND_ADDR[4]}:{BACK + i}" for i in (0, 1)],
+            tls=pair.config(), backend_tls={"ca": str(ca.cert), "send_name": "client"},
+            sticky={"enabled": True}, redispatch=False, retries=0)]}).start()
+        context = tls.client_context(verify=False)
+        refused(net, context, name="x.app.example")
+        d.wait_flows(1)
+        with tls.connect(net, AT, context, "x.app.example") as c:
+            assert c.recv(99) == b"x.app.example None"
+        d.stop()
 
 
 def test_a_certificate_with_any_name_still_needs_a_trusted_authority(net, start, serve, ca, folder):

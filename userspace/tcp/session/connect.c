@@ -120,7 +120,8 @@ static void connect_backend_drop(struct lb_session *s, bool own_fault)
 {
 	struct lb_leg *leg = &s->pair.leg[LB_LEG_BACKEND];
 	bool counts = !own_fault && !s->port_closed;
-	bool moves_sticky = counts && connect_moves_sticky(s);
+	/* A refused name blames no backend, but the client must not stay bound to this one. */
+	bool moves_sticky = (counts || s->name_refused) && connect_moves_sticky(s);
 	uint64_t id = s->backend->id;
 	int fd = leg->watch.fd;
 
