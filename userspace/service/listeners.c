@@ -205,13 +205,15 @@ static int listen_open_tcp(struct listening *l)
 
 static int listen_bind_udp(const struct listening *l, struct lb_udp_listener **ret)
 {
-	int err = lb_udp_listener_open(ret, l->udp, l->bound, l->at.rule, l->at.addr, l->s->shares);
+	bool nonlocal = l->at.config->nonlocal_bind;
+	int err = lb_udp_listener_open(ret, l->udp, l->bound, l->at.rule, l->at.addr, l->s->shares,
+				       nonlocal);
 
 	/* The other daemon may have a local port or an outlet (udp/range.h) there. */
 	if (err != -EADDRINUSE || !l->takeover || l->s->shares ||
 	    !lb_bound_is_offered(l->bound, l->at.addr))
 		return err;
-	err = lb_udp_listener_open(ret, l->udp, l->bound, l->at.rule, l->at.addr, true);
+	err = lb_udp_listener_open(ret, l->udp, l->bound, l->at.rule, l->at.addr, true, nonlocal);
 	if (!err)
 		lb_udp_listener_unshare(*ret);
 	return err;

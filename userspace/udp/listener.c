@@ -155,9 +155,9 @@ static int listener_bind_among_ports(struct lb_udp *u, struct lb_bound *bound,
 }
 
 int lb_udp_listener_open(struct lb_udp_listener **ret, struct lb_udp *u, struct lb_bound *bound,
-			 const struct lb_rule *rule, const struct lb_addr *addr, bool shared)
+			 const struct lb_rule *rule, const struct lb_addr *addr, bool shared,
+			 bool nonlocal)
 {
-	bool nonlocal = rule->config->nonlocal_bind;
 	int fd, err;
 
 	if (u) {

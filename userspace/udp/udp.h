@@ -73,10 +73,12 @@ struct lb_udp_listener;
  * Makes a listener of <rule> with a new socket at <addr>. Unless it is <shared>, no other program
  * can have that address. The ports of <u> are no obstacle, nor are the listeners in <bound>, to
  * which a listener on all addresses is added. <u> may be NULL, and then any thread may call this.
- * Returns 0 or -errno.
+ * With <nonlocal>, this host need not have the address. A rule that a reload adds has no
+ * configuration yet. Returns 0 or -errno.
  */
 int lb_udp_listener_open(struct lb_udp_listener **ret, struct lb_udp *u, struct lb_bound *bound,
-			 const struct lb_rule *rule, const struct lb_addr *addr, bool shared);
+			 const struct lb_rule *rule, const struct lb_addr *addr, bool shared,
+			 bool nonlocal);
 /*
  * Makes a listener of <rule> with the datagram socket <fd>, which is bound to <addr>. It takes the
  * socket over on success. Returns 0 or -errno. Any thread.

@@ -68,12 +68,15 @@ def test_nonlocal_bind_waits_for_an_address(daemon, net, echo, address, listen, 
         net.ip(LB, f"addr del {address}{more.split()[0]} dev lb0")
 
 
-@pytest.mark.parametrize(("address", "listen", "more"), [
-    ("10.81.0.78", "10.81.0.78", "/32"), ("fd81::78", "[fd81::78]", "/128 nodad")])
-def test_nonlocal_bind_waits_for_an_address_of_udp(daemon, net, address, listen, more):
+@pytest.mark.parametrize(("address", "listen", "more", "by_reload"), [
+    ("10.81.0.78", "10.81.0.78", "/32", False), ("fd81::78", "[fd81::78]", "/128 nodad", True)])
+def test_nonlocal_bind_waits_for_an_address_of_udp(daemon, net, address, listen, more, by_reload):
     backend, own = BACKEND_ADDR[4], CLIENT_ADDR[6 if ":" in address else 4]
-    daemon(config(rule("r", f"{listen}:{LISTEN}", [f"{backend}:{LISTEN}"], protocol="udp",
-                       nonlocal_bind=True), acceleration="relay")).start()
+    wanted = config(rule("u", f"{listen}:{LISTEN}", [f"{backend}:{LISTEN}"], protocol="udp",
+                         nonlocal_bind=True), acceleration="relay")
+    d = daemon(at(f"{LB_ADDR[4]}:{LISTEN}") if by_reload else wanted).start()
+    if by_reload:
+        reload(d, wanted)
     net.ip(LB, f"addr add {address}{more} dev lb0")
     try:
         with open_socket(net, BACKEND, backend, LISTEN) as server, \
