@@ -279,7 +279,7 @@ def test_add_meets_the_checks_of_the_file_and_reads_no_new_text(net, daemon, ser
         d.config.write_text("half written: [")
         for words, why in [
                 (["web", "10.81.1.2:70000"], "expected"), (["web", AT], "listen"),
-                (["web", "/run/app.sock"], "unix sockets"),
+                (["web", "/run/app.sock"], "only lb.yaml can add a unix socket"),
                 (["web", "green"], "expected an address"), (["web", "blue"], "name of a backend"),
                 (["web", green.addr, "--name", "blue"], "another backend of the rule"),
                 (["web", green.addr, "--name", "a: b"], "may only have letters"),
