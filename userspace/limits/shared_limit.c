@@ -73,7 +73,7 @@ static uint64_t shared_make_room(const struct lb_shared_limit *s)
 {
 	struct shared_sums sums = shared_add_up(s);
 
-	if (sums.held + sums.max / sums.rules / 2 < sums.max)
+	if (sums.held + sums.max / (sums.rules ?: 1) / 2 < sums.max)
 		return sums.max - sums.held;
 	while (shared_take_back(s)) {
 		sums = shared_add_up(s);

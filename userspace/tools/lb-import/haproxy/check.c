@@ -53,6 +53,7 @@ static const struct lb_haproxy_server *check_find_tracked(const struct lb_haprox
 static const struct lb_haproxy_server *check_follow_tracks(const struct lb_haproxy_server *own)
 {
 	const struct lb_haproxy_server *server = own;
+	const struct lb_stmt *s = own->s;
 
 	for (int i = 0; server && i < TRACKS_MAX; i++) {
 		const struct lb_haproxy_option *track = lb_haproxy_server_option(server, "track");
@@ -64,8 +65,7 @@ static const struct lb_haproxy_server *check_follow_tracks(const struct lb_hapro
 		server = track ? check_find_tracked(server, track) : NULL;
 	}
 	if (lb_haproxy_server_option(own, "track"))
-		lb_remark_routing(own->s,
-				  "`track` is left out: it leads to no server with `check`");
+		lb_remark_routing(s, "`track` is left out: it leads to no server with `check`");
 	return NULL;
 }
 

@@ -102,7 +102,7 @@ static void limits_share(struct lb_node *rule, const char *kind, const struct lb
 	entry->from = limit.from;
 	lb_node_text(
 		entry, "name",
-		lb_job_print(limit.from->job, "%s-%.100s", kind, lb_node_get(first, "name")->text));
+		lb_job_print(rule->from->job, "%s-%.100s", kind, lb_node_get(first, "name")->text));
 	lb_node_number(entry, "max_connections", limit.max);
 }
 

@@ -113,7 +113,7 @@ static bool switching_by_map(struct computed *c, const char *map)
 	struct lb_array arguments = lb_word_split(job, open ?: "", "(,)"), lines = {0};
 	struct lb_haproxy_test test = c->test;
 
-	if (!arguments.count || strcmp(strchrnul(open, ')'), ")") ||
+	if (!open || !arguments.count || strcmp(strchrnul(open, ')'), ")") ||
 	    !lb_haproxy_read_patterns(test.s, arguments.at[0], &lines))
 		return false;
 	method = map == open ? "str" : lb_job_copy(job, map + 1, (size_t)(open - map - 1));

@@ -81,6 +81,8 @@ static struct lb_array routing_hosts(const struct lb_stmt *server)
 				hosts.at[hosts.count - 1] = first;
 			}
 	}
+	if (!hosts.at)
+		__builtin_unreachable(); /* <server> itself is one of them */
 	return hosts;
 }
 
