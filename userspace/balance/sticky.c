@@ -365,6 +365,14 @@ void lb_sticky_failed(struct lb_sticky_client *c, uint64_t identity)
 	pthread_mutex_unlock(&c->table->lock);
 }
 
+void lb_sticky_return(struct lb_sticky_client *c, uint64_t identity)
+{
+	pthread_mutex_lock(&c->table->lock);
+	if (!c->backend && c->flows == 1)
+		sticky_set_backend(c->table, c, identity);
+	pthread_mutex_unlock(&c->table->lock);
+}
+
 void lb_sticky_served(struct lb_sticky_client *c, const struct lb_backend *b, uint64_t now_ms)
 {
 	struct lb_sticky *t = c->table;

@@ -80,6 +80,11 @@ bool lb_sticky_move(struct lb_sticky_client *c, uint64_t from, const struct lb_b
 bool lb_sticky_has_other_flows(struct lb_sticky_client *c);
 /* The backend with <identity> has failed the client, which leaves it unless it has done so. */
 void lb_sticky_failed(struct lb_sticky_client *c, uint64_t identity);
+/*
+ * No other backend has served the client, so it gets back the one with <identity>. Does nothing if
+ * it has a backend, or a flow beside that of the caller.
+ */
+void lb_sticky_return(struct lb_sticky_client *c, uint64_t identity);
 /* <b> has accepted a connection of the client. Tells its mirror, if <b> is still its backend. */
 void lb_sticky_served(struct lb_sticky_client *c, const struct lb_backend *b, uint64_t now_ms);
 

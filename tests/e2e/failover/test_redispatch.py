@@ -42,6 +42,11 @@ def wait_status(s, status):
                f"the status of A is {status}")
 
 
+def wait_eligible(s, count):
+    wait_until(lambda: s.daemon.ctl("status")["rules"][0]["backends_eligible"] == count, 5,
+               f"{count} backends are up")
+
+
 def failing_client(s):
     """Closes A, and returns a client whose first try there has failed."""
     s.servers["A"].close()
@@ -133,20 +138,33 @@ def a_sticky_client_keeps_only_a_backend_that_it_had_before(s):
 
 @table.row
 def a_sticky_client_keeps_a_backend_that_goes_down_while_no_other_is_up(s):
-    def wait_eligible(count):
-        wait_until(lambda: s.daemon.ctl("status")["rules"][0]["backends_eligible"] == count, 5,
-                   f"{count} backends are up")
     start(s, backends=[A], balance="first", sticky={"enabled": True},
           health_check=CHECKED["health_check"])
     assert next_gets(s) == "A"
     s.reload(backends=[B, A])
     client = failing_client(s)
     s.servers["C"].close()
-    wait_eligible(0)
+    wait_eligible(s, 0)
     assert answer_for(client, "connect_failed") == "reset"
     s.serve("A")
     s.serve("C")
-    wait_eligible(2)
+    wait_eligible(s, 2)
+    assert next_gets(s) == "A"
+
+
+@table.row
+def a_sticky_client_keeps_a_backend_that_is_down_if_the_other_one_fails_it(s):
+    start(s, backends=[A], balance="first", sticky={"enabled": True}, retries=0,
+          health_check=CHECKED["health_check"])
+    assert next_gets(s) == "A"
+    s.reload(backends=[{"addr": B, "check": {"enabled": False}}, A])
+    s.servers["B"].close()
+    s.servers["C"].close()
+    wait_eligible(s, 1)
+    s.expect("reset", reason="connect_failed")
+    s.serve("B")
+    s.serve("C")
+    wait_eligible(s, 2)
     assert next_gets(s) == "A"
 
 

@@ -369,6 +369,10 @@ enum lb_step lb_connect_granted(struct lb_session *s)
 
 void lb_connect_leave(struct lb_session *s)
 {
+	/* The selection has moved the client because its backend was down, but in vain. */
+	if (s->sticky && s->plan.sticky_before && s->tries && !s->backend &&
+	    !s->served_by->config->redispatch)
+		lb_sticky_return(s->sticky, s->plan.sticky_before);
 	if (!s->waiting)
 		return;
 	s->waiting = false;
