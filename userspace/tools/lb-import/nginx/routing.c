@@ -234,6 +234,7 @@ static const struct lb_choice *routing_listen(struct step step, const struct lb_
 	const struct lb_choice *targets;
 
 	step.hosts = routing_hosts(listen->parent);
+	/* NOLINTNEXTLINE(clang-analyzer-core.NullDereference): a server is among its own hosts */
 	a->server = step.hosts.at[0];
 	a->ends_tls = lb_stmt_search(listen, 2, "ssl");
 	a->prereads = !a->is_udp && !a->ends_tls && lb_nginx_is_on(a->server, "ssl_preread");
