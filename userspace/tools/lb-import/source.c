@@ -170,6 +170,8 @@ static const char *source_pattern_in(struct lb_job *job, const char *folder, con
 		lb_buffer_put(&b, strchr("*?[\\", *folder) ? "\\" : "");
 		lb_buffer_add(&b, folder, 1);
 	}
+	if (!b.text)
+		return pattern;
 	return lb_job_print(job, "%s%s%s", b.text, b.text[b.size - 1] == '/' ? "" : "/", pattern);
 }
 
