@@ -7,6 +7,7 @@ import multiprocessing
 import os
 import signal
 import sys
+from concurrent.futures import ProcessPoolExecutor, as_completed
 from dataclasses import dataclass, field
 
 from ..compared import IMPORTER
@@ -95,12 +96,42 @@ def _prepare_process():
     # A scheduler that groups tasks by session compares priorities only within one.
     os.setsid()
     set_priority(0, NICE // 2)
-    # The process removes its namespaces and programs when the run is ended.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
 
 
+def _end_once(*_):
+    # Not SIG_IGN, which the programs that the cleanup starts would inherit.
+    signal.signal(signal.SIGTERM, lambda *_: None)
+    sys.exit(1)
+
+
+def _call(function, item):
+    """
+    At SIGTERM, function() removes its namespaces and programs before the process ends. An idle
+    process must have no handler: sem_wait() may go on waiting after a signal, without running it.
+    """
+    signal.signal(signal.SIGTERM, _end_once)
+    try:
+        return function(item)
+    except SystemExit:
+        # The pool would catch the exception, and wait for the next item.
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        signal.raise_signal(signal.SIGTERM)
+        raise
+    finally:
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+
 def side_by_side(function, items, count):
-    """Yields function(item) for all items as they finish, with <count> under way at once."""
-    with multiprocessing.Pool(min(count, len(items)), _prepare_process) as pool:
-        yield from pool.imap_unordered(function, items)
+    """
+    Yields function(item) for all items as they finish, with <count> under way at once. Raises
+    BrokenProcessPool if a process dies.
+    """
+    with ProcessPoolExecutor(min(count, len(items)), initializer=_prepare_process) as pool:
+        try:
+            for call in as_completed([pool.submit(_call, function, item) for item in items]):
+                yield call.result()
+        except BaseException:
+            for process in multiprocessing.active_children():
+                process.terminate()
+            raise
