@@ -28,5 +28,6 @@ def test_four_of_five_composed_files_import_with_exit_code_0(folder):
 
 @pytest.mark.skipif(not (shutil.which("haproxy") and STREAM_MODULE.exists()),
                     reason="haproxy or the stream module of nginx is not installed")
+@pytest.mark.alone  # it compares when two programs notice a failure
 def test_composed_files_and_their_imports_behave_alike_while_servers_fail(folder):
     assert stories(folder, *SEEDS) == len(SEEDS)

@@ -6,20 +6,11 @@ clients that the original fails. The order of servers and the values of hashes d
 import itertools
 import math
 from collections import Counter
-from dataclasses import dataclass
 
 from .acts import SLACK, WAVE
 
 STALL = 0.12  # after a longer stall, a check or a client may have failed for that reason alone
 DEVIATIONS = 4.5  # chance gives a larger difference once in 150,000 comparisons
-
-
-@dataclass(frozen=True)
-class Difference:
-    act: str
-    kind: str
-    text: str
-    doubtful: bool  # the machine has stalled
 
 
 def served(visits):
@@ -228,6 +219,7 @@ class Verdict:
 
 
 def differences(plan, acts):
+    """Returns a text for each."""
     usual = {visit.server for act in acts if act.kind == "calm"
              for visit in act.records[0].census}
     found, stall = [], 0
@@ -235,7 +227,8 @@ def differences(plan, acts):
         # An earlier stall may have left the sides in different states.
         stall = max(stall, act.stall)
         verdict = Verdict(plan, act, before, usual)
-        found += [Difference(act.name, kind, text, stall > STALL)
+        doubt = f" (after a stall of {stall:.2f} s)" if stall > STALL else ""
+        found += [f"{act.name}: {kind}: {text}{doubt}"
                   for kind in verdict.kinds() for text in getattr(verdict, kind)()]
     return found
 

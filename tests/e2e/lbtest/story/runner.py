@@ -16,7 +16,6 @@ from . import judge
 from .acts import Story
 from .side import NICE, Side, set_priority
 
-TELLINGS = 3
 STARTS = 3  # programs that start at once: loading BPF programs is most of the work
 _PR_SET_PDEATHSIG = 1
 _starting = multiprocessing.Semaphore(STARTS)
@@ -43,7 +42,7 @@ def import_file(file):
     return run("unshare", "--net", IMPORTER, file, check=False)
 
 
-async def tell(plan, file, imported, pem, story=Story):
+async def tell(plan, file, imported, pem):
     with contextlib.ExitStack() as stack:
         with _starting:
             sides = [Side(stack, plan, file.parent, pem, tag) for tag in ("o", "i")]
@@ -54,41 +53,32 @@ async def tell(plan, file, imported, pem, story=Story):
             await asyncio.to_thread(sides[1].wait_listening, r"\bready\b")
             sides[0].start_original(file)
             await asyncio.to_thread(sides[0].wait_listening)
-        acts = await story(plan, sides).tell()
+        acts = await Story(plan, sides).tell()
         for side in sides:
             assert side.process.alive(), f"{side.process.name} has ended:\n{side.process.stderr}"
         return acts
 
 
-def compare(plan, folder, pem, story=Story, codes=(0,)):
-    """
-    The Result of one file, whose story runs if lb-import exits with one of the <codes>. It is told
-    again only if the machine has stalled before each difference. Such a difference counts if it
-    shows each time.
-    """
+def compare(plan, folder, pem, codes):
+    """The Result of one file, whose story runs if lb-import exits with one of the <codes>."""
     file = write_file(plan, folder)
     done = import_file(file)
-    result, suspects = Result(plan.name, done.returncode, done.stderr), set()
-    for _ in range(TELLINGS if done.returncode in codes else 0):
-        try:
-            acts = asyncio.run(tell(plan, file, done.stdout, pem, story))
-        except AssertionError as error:
-            result.differences = [f"cannot run: {error}"]
-            result.report = f"{plan.text}\n{done.stdout}"
-            return result
-        found = judge.differences(plan, acts)
-        sure = [d for d in found if not d.doubtful]
-        found = sure or [d for d in found if not suspects or (d.act, d.kind) in suspects]
-        suspects = {(d.act, d.kind) for d in found}
-        result.differences = [f"{d.act}: {d.kind}: {d.text}" for d in found]
-        result.report = "\n".join([
-            f"--- the original; {' '.join(plan.victims)} will fail", plan.text,
-            f"--- the import{', on relay' if plan.relay else ''}", done.stdout,
-            "--- the original's timeline", judge.timeline(acts, 0),
-            "--- the import's timeline", judge.timeline(acts, 1), ""])
-        (folder / "report.txt").write_text(result.report)
-        if sure or not found:
-            break
+    result = Result(plan.name, done.returncode, done.stderr)
+    if done.returncode not in codes:
+        return result
+    try:
+        acts = asyncio.run(tell(plan, file, done.stdout, pem))
+    except AssertionError as error:
+        result.differences = [f"cannot run: {error}"]
+        result.report = f"{plan.text}\n{done.stdout}"
+        return result
+    result.differences = judge.differences(plan, acts)
+    result.report = "\n".join([
+        f"--- the original; {' '.join(plan.victims)} will fail", plan.text,
+        f"--- the import{', on relay' if plan.relay else ''}", done.stdout,
+        "--- the original's timeline", judge.timeline(acts, 0),
+        "--- the import's timeline", judge.timeline(acts, 1), ""])
+    (folder / "report.txt").write_text(result.report)
     return result
 
 
