@@ -43,7 +43,7 @@ static void select_look(struct lb_limits_holder *h, struct lb_limits *l, bool st
 	sel->refused_before = sel->refused > sel->queue.count ? sel->refused : sel->queue.count;
 	sel->refused = 0;
 	for (uint32_t i = 0; i < sel->pool->count; i++)
-		if (sel->pool->backends[i]->limit)
+		if (select_shares_limit(sel, sel->pool->backends[i]))
 			select_follow(sel, sel->pool->backends[i], l, now_us);
 	lb_select_publish_all(sel); /* the number of nodes may have changed, too */
 	select_unlock(sel);

@@ -19,6 +19,7 @@
 #include "balance/method.h"
 #include "balance/queue.h"
 #include "balance/select.h"
+#include "base/unix_addr.h"
 
 /* The method in force, with what it has built for the pool's backends. */
 struct select_table {
@@ -95,9 +96,15 @@ static inline void select_publish_change(const struct lb_select *sel)
 		__atomic_store_n(sel->outdated, 1, __ATOMIC_SEQ_CST);
 }
 
+/* On each node, a unix socket is another server. */
+static inline bool select_shares_limit(const struct lb_select *sel, const struct lb_backend *b)
+{
+	return sel->limits && b->limit && !lb_addr_is_unix(&b->addr);
+}
+
 static inline uint32_t select_limit(const struct lb_select *sel, const struct lb_backend *b)
 {
-	if (!sel->limits)
+	if (!select_shares_limit(sel, b))
 		return b->limit;
 	return b->shared ? b->share : lb_limits_own(sel->limits, b->limit);
 }

@@ -203,6 +203,41 @@ def test_a_client_may_use_its_whole_limit_at_any_node(cluster, carrier):
     assert cluster.echoes[0].most == LIMIT, cluster.echoes[0].most
 
 
+def test_a_unix_socket_has_its_own_checks_and_its_whole_limit_at_each_node(cluster):
+    def states():
+        rows = [d.ctl("backends")["backends"][0] for d in cluster.daemons]
+        return [(r["state"], r["checked_by"]) for r in rows]
+
+    def greet(server, stack):
+        with contextlib.suppress(OSError):
+            while True:
+                conn = stack.enter_context(server.accept()[0])
+                with contextlib.suppress(OSError):  # a check has closed already
+                    conn.sendall(b"!")
+    cluster.start("relay")
+    with contextlib.ExitStack() as stack:
+        for node in cluster.nodes.nodes[1:]:
+            server = stack.enter_context(node.call(None, socket.socket, socket.AF_UNIX))
+            server.bind("\0app")  # each network namespace has its own abstract names
+            server.listen()
+            thread = threading.Thread(target=greet, args=(server, stack.enter_context(
+                contextlib.ExitStack())))
+            thread.start()
+            stack.callback(thread.join)
+            stack.callback(server.shutdown, socket.SHUT_RDWR)
+        for node in range(NODES):
+            cluster.reload(node, backends=[{"addr": "unix:@app", "max_connections": LIMIT}],
+                           health_check={"interval_ms": 200, "timeout_ms": 5000 * PATIENCE,
+                                         "rise": 1, "fall": 1, "share": True})
+        expected = [("down", "own"), ("up", "own"), ("up", "own")]
+        wait_until(lambda: states() == expected, 5, states, 0.1)
+        for node in 1, 2:
+            assert all(cluster.open(node) for _ in range(LIMIT)), cluster.tables()
+        assert_full(cluster)
+        assert states() == expected
+        assert not any(d.ctl("cluster")["limits"] for d in cluster.daemons), cluster.tables()
+
+
 def test_the_kernels_spend_the_share_of_a_client(cluster):
     cluster.start("nat", client_connection_limit=LIMIT)
     cluster.fill_with_kernel(0)
