@@ -13,6 +13,7 @@ from lbtest.nat import BACK, CLIENTS, TO, addr, ask, names, nat_rule
 from lbtest.net import BACKEND, CLIENT
 from lbtest.process import run, wait_until
 from lbtest.scene import abort
+from lbtest.takeover import upgraded
 
 EJECTED, RETURNED = "is ejected", "may take flows again"
 PASSIVE = {"failures": 3, "window_ms": "10min", "eject_ms": 1000}
@@ -48,16 +49,9 @@ def connections(d):
     return d.metric("l4lb_backend_connections_total", backend=addr(0))
 
 
-@pytest.mark.parametrize("path, balance, backup", [
-    ("relay", "weighted_round_robin", True), ("nat", "weighted_round_robin", True),
-    ("nat", "weighted_round_robin", False), ("nat", "source_hash", False)])
-def test_one_client_of_a_burst_waits_for_a_dead_host(net, daemon, serve, path, balance, backup):
-    other = serve(1)
-    with started(daemon, path, [addr(0), {"addr": addr(1), "backup": backup}], balance=balance,
-                 retries="each", timeouts={"connect_ms": "1min"}) as d, \
-            contextlib.ExitStack() as stack:
-        eject_until_probation(net, d)
-        stack.enter_context(silenced(net))
+def assert_one_of_a_burst_probes(net, d, other):
+    """Backend 0 is on probation, and <other> serves."""
+    with silenced(net), contextlib.ExitStack() as stack:
         served, probes = other.connections, connections(d)
         began = time.monotonic()
         for source in CLIENTS[:32]:
@@ -70,6 +64,29 @@ def test_one_client_of_a_burst_waits_for_a_dead_host(net, daemon, serve, path, b
                    "each client has a backend")
         # After eject_ms without a result, the next client probes too.
         assert 1 <= 32 - (other.connections - served) <= 1 + time.monotonic() - began
+
+
+@pytest.mark.parametrize("path, balance, backup", [
+    ("relay", "weighted_round_robin", True), ("nat", "weighted_round_robin", True),
+    ("nat", "weighted_round_robin", False), ("nat", "source_hash", False)])
+def test_one_client_of_a_burst_waits_for_a_dead_host(net, daemon, serve, path, balance, backup):
+    other = serve(1)
+    with started(daemon, path, [addr(0), {"addr": addr(1), "backup": backup}], balance=balance,
+                 retries="each", timeouts={"connect_ms": "1min"}) as d:
+        eject_until_probation(net, d)
+        assert_one_of_a_burst_probes(net, d, other)
+
+
+@pytest.mark.parametrize("path", ["relay", "nat"])
+def test_the_probation_outlasts_an_upgrade(net, daemon, serve, path):
+    other = serve(1)
+    with started(daemon, path, [addr(0), addr(1)], retries="each",
+                 timeouts={"connect_ms": "1min"}) as d:
+        eject_until_probation(net, d)
+        with upgraded(d):
+            wait_until(lambda: d.metric("l4lb_backend_health_status", backend=addr(0)), 5,
+                       "the next client may probe")
+            assert_one_of_a_burst_probes(net, d, other)
 
 
 @pytest.mark.parametrize("path", ["relay", "nat"])
