@@ -19,8 +19,10 @@
 #include <time.h>
 
 #include <openssl/core_names.h>
+#include <openssl/err.h>
 #include <openssl/evp.h>
 #include <openssl/rand.h>
+#include <openssl/sha.h>
 
 #include "base/cleanup.h"
 #include "base/clock.h"
@@ -56,8 +58,50 @@ static pthread_once_t once = PTHREAD_ONCE_INIT;
  * struct lb_tls.
  */
 static int owing_index = -1;
+/* Index of the application data of an SSL that has read a ClientHello: its struct asked. */
+static int asked_index = -1;
+
+/* Digests of the name and of the protocols in a ClientHello. */
+struct asked {
+	unsigned char name[SHA256_DIGEST_LENGTH], alpn[SHA256_DIGEST_LENGTH];
+};
 
 /* --- callbacks: any worker -------------------------------------------------------------------- */
+
+static bool tls_digest_extension(SSL *ssl, unsigned int type, unsigned char *digest)
+{
+	const unsigned char *data;
+	size_t len;
+
+	return !SSL_client_hello_get0_ext(ssl, type, &data, &len) ||
+	       EVP_Digest(data, len, digest, NULL, EVP_sha256(), NULL) == 1;
+}
+
+/*
+ * The ClientHello after a HelloRetryRequest must have the name and the protocols of the first one
+ * (RFC 8446, 4.1.2), by which the route was selected. OpenSSL would take those of the second.
+ */
+static int tls_on_hello(SSL *ssl, int *alert, void *arg)
+{
+	const struct asked *first = SSL_get_ex_data(ssl, asked_index);
+	LB_AUTO_FREE struct asked *now = calloc(1, sizeof(*now));
+
+	*alert = SSL_AD_INTERNAL_ERROR;
+	if (!now || !tls_digest_extension(ssl, TLSEXT_TYPE_server_name, now->name) ||
+	    !tls_digest_extension(ssl, TLSEXT_TYPE_application_layer_protocol_negotiation,
+				  now->alpn))
+		return SSL_CLIENT_HELLO_ERROR;
+	if (!first) {
+		if (!SSL_set_ex_data(ssl, asked_index, now))
+			return SSL_CLIENT_HELLO_ERROR;
+		(void)LB_TAKE_PTR(now);
+	} else if (memcmp(first, now, sizeof(*now)) != 0) {
+		*alert = SSL_AD_ILLEGAL_PARAMETER;
+		ERR_raise(ERR_LIB_SSL, SSL_R_BAD_EXTENSION);
+		return SSL_CLIENT_HELLO_ERROR;
+	}
+	return SSL_CLIENT_HELLO_SUCCESS;
+}
 
 static int tls_on_name(SSL *ssl, int *alert, void *arg)
 {
@@ -242,6 +286,7 @@ static int tls_make_context(struct lb_tls *tls, const struct lb_tls_config *conf
 		return -ENOMEM;
 	SSL_CTX_set_app_data(ctx, tls);
 	tls_set_tickets(ctx, config);
+	SSL_CTX_set_client_hello_cb(ctx, tls_on_hello, NULL);
 	SSL_CTX_set_tlsext_servername_callback(ctx, tls_on_name);
 	SSL_CTX_set_tlsext_servername_arg(ctx, tls);
 	if (tls->alpn.size)
@@ -277,8 +322,15 @@ static void tls_free_owing(void *parent, void *ptr, CRYPTO_EX_DATA *ad, int idx,
 	lb_tls_free(&tls);
 }
 
+static void tls_free_asked(void *parent, void *ptr, CRYPTO_EX_DATA *ad, int idx, long argl,
+			   void *argp)
+{
+	free(ptr);
+}
+
 static void tls_find_index(void)
 {
+	asked_index = SSL_get_ex_new_index(0, NULL, NULL, NULL, tls_free_asked);
 	owing_index = SSL_get_ex_new_index(0, NULL, NULL, NULL, tls_free_owing);
 }
 
@@ -294,8 +346,9 @@ int lb_tls_new(struct lb_tls **ret, const struct lb_rule_config *rule, const str
 	tls->gives_tickets = rule->tls.session_tickets || rule->tls.session_cache;
 	tls->other_alpn = rule->tls.other_alpn;
 	pthread_once(&once, tls_find_index);
-	err = owing_index < 0 ? -ENOMEM
-			      : lb_tls_alpn_init(&tls->alpn, rule->tls.alpn, rule->tls.alpn_count);
+	err = owing_index < 0 || asked_index < 0
+		      ? -ENOMEM
+		      : lb_tls_alpn_init(&tls->alpn, rule->tls.alpn, rule->tls.alpn_count);
 	if (!err)
 		err = tls_digest_context(tls, rule);
 	if (!err)

@@ -278,8 +278,11 @@ def test_a_route_by_address_binds_the_sessions_of_slow_clients_too(net, daemon, 
         assert [visit(f"{site}.example", session)[0] for site in "ab"] == [True, False]
 
 
-def greeting_after_two_hellos(c, first, second):
-    """A TLS client that asks for <second> after a HelloRetryRequest, which Python's cannot do."""
+def greeting_after_two_hellos(c, first, second, offers=(b"", b"")):
+    """
+    A TLS client that asks for <second> after a HelloRetryRequest, which Python's cannot do.
+    <offers>: the ALPN lists of its two ClientHellos.
+    """
     openssl, pointer = ctypes.CDLL("libssl.so.3"), ctypes.c_void_p
     set_name, set_groups = 55, 92  # SSL_CTRL_SET_TLSEXT_HOSTNAME, SSL_CTRL_SET_GROUPS_LIST
     for name in ("TLS_client_method", "SSL_CTX_new", "SSL_new", "BIO_s_mem", "BIO_new"):
@@ -292,8 +295,9 @@ def greeting_after_two_hellos(c, first, second):
     # With nothing to read, the handshake stops after the first ClientHello.
     openssl.SSL_set0_rbio(client, pointer(openssl.BIO_new(pointer(openssl.BIO_s_mem()))))
     openssl.SSL_set_wfd(client, c.fileno())
-    for name in (first, second):
+    for name, offer in zip((first, second), offers):
         openssl.SSL_ctrl(client, set_name, 0, name)
+        openssl.SSL_set_alpn_protos(client, offer, len(offer))
         openssl.SSL_connect(client)
         openssl.SSL_set_rfd(client, c.fileno())
     letter = ctypes.create_string_buffer(b"-")
@@ -311,9 +315,38 @@ def test_a_client_cannot_change_its_name_after_a_hello_retry_request(net, daemon
         with open_plain(net) as c:
             assert greeting_after_two_hellos(c, b"a.example", b"b.example") == "-"
         flow, = d.wait_flows(1)
-        assert (flow["rule"], flow["sni"], flow["reason"]) == ("r/A", "b.example", "tls_failed")
+        assert (flow["rule"], flow["sni"], flow["reason"]) == ("r/A", "a.example", "tls_failed")
         with open_plain(net) as c:
             assert greeting_after_two_hellos(c, b"a.example", b"a.example") == "A"
+        reload(d, config(tls={**pair.config(), "groups": "P-384"}))
+        with open_plain(net) as c:
+            assert greeting_after_two_hellos(c, b"a.example", b"b.example") == "-"
+
+
+def refuses_h2(pair):
+    return config(tls={**pair.config(), "groups": "P-384", "alpn": ["h2", "http/1.1"]},
+                  routes=[{"name": "no", "alpn": ["h2"], "refuse": True}])
+
+
+def test_a_client_cannot_change_its_protocols_after_a_hello_retry_request(net, daemon, backends,
+                                                                          pair):
+    def goes(*offers):
+        with open_plain(net) as c:
+            return greeting_after_two_hellos(c, b"a.example", b"a.example", offers)
+
+    h2, http = b"\x02h2", b"\x08http/1.1"
+    with daemon(refuses_h2(pair)) as d:
+        assert [goes(http, h2), goes(b"", h2), goes(http, b"")] == list("---")
+        assert {f["reason"] for f in d.wait_flows(3)} == {"tls_failed"}
+        assert [goes(h2, h2), goes(http, http), goes(b"", b"")] == list("-DD")
+
+
+def test_a_hello_that_only_openssl_can_read_gets_around_no_route(net, daemon, backends, pair):
+    with daemon(refuses_h2(pair)) as d, open_plain(net) as raw:
+        raw.sendall(b"\x16\x03\x01\x00\x00")  # an empty record
+        with tls.client_context(alpn=["h2"], verify=False).wrap_socket(raw) as c:
+            assert greeting(c) == "-"
+        assert d.wait_flows(1)[0]["reason"] == "tls_failed"
 
 
 @pytest.mark.parametrize("version", VERSIONS, ids=lambda v: v.name)

@@ -60,7 +60,9 @@ static void record_fill_tls(struct lb_flow_record *r, const struct lb_leg_tls *l
 	if (!leg->ssl)
 		return;
 	lb_tls_client_describe(leg->ssl, leg->shaken, tls);
-	r->sni = tls->sni;
+	/* A handshake may fail before OpenSSL has the name that the route stage has read. */
+	if (*tls->sni)
+		r->sni = tls->sni;
 	r->tls_version = tls->version;
 	r->tls_cipher = tls->cipher;
 	r->certified = tls->certified;

@@ -198,6 +198,7 @@ static enum lb_step route_decide(struct lb_session *s, const struct lb_greeting 
 {
 	if (!route_note_name(s, g, route && route->tls))
 		return route_end(s, LB_REASON_FULL, NULL);
+	s->offers_alpn = g->hello && g->hello->alpn_len;
 	route_stop_waiting(s);
 	if (routing != LB_ROUTING_NEEDS_TLS)
 		return route_take(s, routing, route);

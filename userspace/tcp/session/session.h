@@ -90,6 +90,7 @@ struct lb_session {
 	bool passed;           /* the admit stage has let it pass */
 	bool routed;           /* the rule had routes when the session began */
 	bool routes_decrypted; /* its route is selected after the TLS handshake */
+	bool offers_alpn;      /* the route stage has read a ClientHello that offers protocols */
 	bool name_refused;     /* the last handshake with a backend failed for the client's name */
 	bool rechecked;
 	bool stalled; /* already counted against its backend as stalled */

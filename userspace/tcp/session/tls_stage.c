@@ -158,14 +158,19 @@ bool lb_tls_stage_is_used(const struct lb_session *s)
 /* --- in --------------------------------------------------------------------------------------- */
 
 /*
- * Whether the handshake was for the name that the route was selected for. After a HelloRetryRequest
- * a client sends a second ClientHello, and OpenSSL takes the name in that one.
+ * Whether the handshake was for what the route was selected for. OpenSSL accepts some ClientHellos
+ * that the route stage could not read, and has taken for ones without a name and protocols.
  */
-static bool tls_has_routed_name(const struct lb_session *s)
+static bool tls_has_routed_hello(const struct lb_session *s)
 {
-	const char *name =
-		SSL_get_servername(s->pair.leg[LB_LEG_CLIENT].tls.ssl, TLSEXT_NAMETYPE_host_name);
+	const SSL *ssl = s->pair.leg[LB_LEG_CLIENT].tls.ssl;
+	const char *name = SSL_get_servername(ssl, TLSEXT_NAMETYPE_host_name);
+	const unsigned char *agreed;
+	unsigned int agreed_len;
 
+	SSL_get0_alpn_selected(ssl, &agreed, &agreed_len);
+	if (s->routed && agreed_len && !s->offers_alpn)
+		return false;
 	if (!s->routed || (!name && !s->sni))
 		return true;
 	return name && s->sni && lb_tls_name_length(name) == strlen(s->sni) &&
@@ -178,9 +183,9 @@ static enum lb_step tls_in_step(struct lb_session *s, bool again)
 
 	switch (tls_shake(s, leg, again)) {
 	case SHAKEN:
-		if (!tls_has_routed_name(s)) {
+		if (!tls_has_routed_hello(s)) {
 			tls_count(s, LB_LEG_CLIENT, LB_HANDSHAKE_FAILED);
-			s->pair.detail = "another name than in its first ClientHello";
+			s->pair.detail = "malformed ClientHello";
 			s->reason = LB_REASON_TLS_FAILED;
 			return LB_STEP_CLOSE;
 		}
