@@ -162,11 +162,16 @@ static int backend_set_add(const struct lb_backend_set *r, const struct item *p,
 			   const struct lb_resolved *at, const struct held *old, struct held *fresh)
 {
 	struct lb_backend *b = backend_set_find(old, p, &at->addr);
+	bool enters = !b || __atomic_load_n(&b->out, __ATOMIC_RELAXED) & LB_BACKEND_LEFT;
 	int err = b ? backend_set_choose_sources(r, p, b)
 		    : backend_set_make_backend(r, p, &at->addr, &b);
 
 	if (!b)
 		return err;
+	if (enters)
+		__atomic_store_n(&b->terms,
+				 __atomic_load_n(&lb_rule_whole(r->rule)->terms, __ATOMIC_RELAXED),
+				 __ATOMIC_RELAXED);
 	lb_pool_rank(b, at->weight, at->rank);
 	fresh->at[fresh->count++] = b;
 	return err;

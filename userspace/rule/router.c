@@ -35,6 +35,7 @@ struct lb_router {
 	struct lb_route_choice *routes; /* as many as config->sni */
 	struct set *sets;               /* of all routes, in their order */
 	uint32_t sets_count;
+	uint32_t terms;
 	struct lb_sni *names; /* their numbers are indexes in <sets> */
 };
 
@@ -84,21 +85,20 @@ static int router_add_route(struct lb_router *r, uint32_t number,
 int lb_router_new(struct lb_router **ret, const struct lb_rule_config *config,
 		  const struct lb_route_choice *own, const struct lb_route_choice *routes)
 {
-	LB_AUTO(lb_router_free) struct lb_router *r = NULL;
+	LB_AUTO(lb_router_free) struct lb_router *r = calloc(1, sizeof(*r));
 	size_t sets = config->sni_count;
 	int err;
 
-	if (!config->sni_count) {
-		*ret = NULL;
-		return 0;
-	}
-	r = calloc(1, sizeof(*r));
 	if (!r)
 		return -ENOMEM;
 	for (size_t i = 0; i < config->sni_count; i++)
 		sets += config->sni[i].match_count;
 	r->config = config;
 	r->own = router_hold(own->rule, own->tls, own->backend_tls);
+	if (!config->sni_count) {
+		*ret = LB_TAKE_PTR(r);
+		return 0;
+	}
 	r->routes = calloc(config->sni_count, sizeof(*r->routes));
 	r->sets = calloc(sets, sizeof(*r->sets));
 	err = r->routes && r->sets ? lb_sni_new(&r->names) : -ENOMEM;
@@ -132,6 +132,108 @@ void lb_router_free(struct lb_router **router)
 const struct lb_rule_config *lb_router_config(const struct lb_router *router)
 {
 	return router->config;
+}
+
+bool lb_router_has_routes(const struct lb_router *router)
+{
+	return router->sets_count;
+}
+
+const struct lb_route_choice *lb_router_choice(const struct lb_router *router,
+					       const struct lb_rule *rule)
+{
+	if (rule == router->own.rule)
+		return &router->own;
+	for (size_t i = 0; i < router->config->sni_count; i++)
+		if (router->routes[i].rule == rule)
+			return &router->routes[i];
+	return NULL;
+}
+
+/* --- terms ------------------------------------------------------------------------------------ */
+
+static bool router_keeps_tls(const struct lb_route_choice *is, const struct lb_route_choice *was)
+{
+	if (is->backend_tls != was->backend_tls || !is->tls != !was->tls)
+		return false;
+	return !is->tls || lb_tls_asks_no_more(is->tls, was->tls);
+}
+
+/* Whether it matters to a client's rights or to its TLS which route it gets. */
+static bool router_guards(const struct lb_router *r)
+{
+	for (uint32_t i = 0; i < r->sets_count; i++) {
+		const struct lb_sni_config *route = &r->config->sni[r->sets[i].route];
+
+		if (r->sets[i].clients || route->refuse || route->has_tls || route->has_backend_tls)
+			return true;
+	}
+	return false;
+}
+
+static bool router_same_words(char *const *a, char *const *b, size_t count)
+{
+	for (size_t i = 0; i < count; i++)
+		if (strcmp(a[i], b[i]) != 0)
+			return false;
+	return true;
+}
+
+static bool router_same_match(const struct lb_route_match *a, const struct lb_route_match *b)
+{
+	if (a->names_count != b->names_count || a->alpn_count != b->alpn_count ||
+	    a->clients_count != b->clients_count || a->first_bytes_at != b->first_bytes_at ||
+	    lb_match_texts_count(a) != lb_match_texts_count(b) ||
+	    lb_match_sends(a) != lb_match_sends(b))
+		return false;
+	for (size_t i = 0; i < lb_match_texts_count(a); i++) {
+		const struct lb_text *x = lb_match_text(a, i), *y = lb_match_text(b, i);
+
+		if (x->size != y->size || memcmp(x->data, y->data, x->size) != 0)
+			return false;
+	}
+	for (size_t i = 0; i < a->clients_count; i++)
+		if (a->clients[i].bits != b->clients[i].bits ||
+		    !lb_prefix_contains(&a->clients[i], &b->clients[i]))
+			return false;
+	return router_same_words(a->names, b->names, a->names_count) &&
+	       router_same_words(a->alpn, b->alpn, a->alpn_count);
+}
+
+static bool router_keeps_routes(const struct lb_router *is, const struct lb_router *was)
+{
+	if (is->sets_count != was->sets_count)
+		return false;
+	for (uint32_t i = 0; i < is->sets_count; i++) {
+		uint32_t n = is->sets[i].route;
+
+		if (n != was->sets[i].route || is->routes[n].rule != was->routes[n].rule ||
+		    is->config->sni[n].refuse != was->config->sni[n].refuse ||
+		    !router_keeps_tls(&is->routes[n], &was->routes[n]) ||
+		    !router_same_match(is->sets[i].match, was->sets[i].match))
+			return false;
+	}
+	return true;
+}
+
+static bool router_keeps_terms(const struct lb_router *is, const struct lb_router *was)
+{
+	if (!router_keeps_tls(&is->own, &was->own) ||
+	    lb_router_has_routes(is) != lb_router_has_routes(was) ||
+	    lb_config_routes_by_order(is->config) != lb_config_routes_by_order(was->config) ||
+	    is->config->without_tls != was->config->without_tls)
+		return false;
+	return (!router_guards(is) && !router_guards(was)) || router_keeps_routes(is, was);
+}
+
+void lb_router_succeed(struct lb_router *router, const struct lb_router *old)
+{
+	router->terms = old->terms + !router_keeps_terms(router, old);
+}
+
+uint32_t lb_router_terms(const struct lb_router *router)
+{
+	return router->terms;
 }
 
 /* --- one condition ---------------------------------------------------------------------------- */

@@ -4,8 +4,11 @@
  * routes with that name the first one whose `alpn` matches. With `routes` the first entry wins
  * whose conditions hold; while the client's data leave that open, the answer is to wait.
  *
- * This module uses no descriptor, session or clock. struct lb_router never changes: any thread may
- * read it.
+ * A rule without routes has a router too. So a reload changes all that a new client gets, routes
+ * and TLS, by exchanging one pointer.
+ *
+ * This module uses no descriptor, session or clock. A router in service never changes: any thread
+ * may read it.
  */
 #ifndef LB_RULE_ROUTER_H
 #define LB_RULE_ROUTER_H
@@ -55,7 +58,7 @@ enum lb_routing {
 /*
  * Makes the router for <config>, which it borrows. <own> is the rule, and <routes> are its routes
  * in their order, each with the contexts that it has of its own. The router holds these contexts.
- * Returns 0, with *ret NULL when there are no routes, or -ENOMEM.
+ * Returns 0 or -ENOMEM.
  */
 int lb_router_new(struct lb_router **ret, const struct lb_rule_config *config,
 		  const struct lb_route_choice *own, const struct lb_route_choice *routes);
@@ -64,6 +67,22 @@ void lb_router_free(struct lb_router **router);
 
 /* The configuration that the router was made for. */
 const struct lb_rule_config *lb_router_config(const struct lb_router *router);
+/* Whether the rule has routes. Only then lb_router_find() may be called. */
+bool lb_router_has_routes(const struct lb_router *router);
+/* Returns the choice for <rule>, which is the router's rule or a route. NULL: it has none such. */
+const struct lb_route_choice *lb_router_choice(const struct lb_router *router,
+					       const struct lb_rule *rule);
+
+/*
+ * The number of the rule's terms: what a client has to meet to reach a backend, and with which TLS.
+ * It is 0 for a new rule.
+ */
+uint32_t lb_router_terms(const struct lb_router *router);
+/*
+ * Numbers the terms of <router>, which is to replace <old>. The number rises if <old> may have let
+ * a client pass that <router> would refuse, or would give other TLS.
+ */
+void lb_router_succeed(struct lb_router *router, const struct lb_router *old);
 
 /*
  * Selects the route for a client. With LB_ROUTING_FOUND or LB_ROUTING_REFUSED, *ret is that route.

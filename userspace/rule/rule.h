@@ -33,6 +33,8 @@ struct lb_rule {
 	const struct lb_rule_config *config;
 	uint64_t id; /* never used again; not 0 */
 	uint32_t index;
+	/* Atomic: lb_router_terms() for new backends, also of its routes. See session/terms.h. */
+	uint32_t terms;
 	/*
 	 * The rule that this route belongs to, which outlives the route; NULL: this is a
 	 * rule itself. A route has a backend pool and health checks of its own. Its flows are
@@ -57,8 +59,8 @@ struct lb_rule {
 	struct lb_rate_limit *rate_limit; /* NULL: none */
 	struct lb_nat *nat_rates;         /* has the tokens of <rate_limit>; NULL: the daemon has */
 	struct lb_admit *admit;           /* drops refused clients in the kernel; NULL: off */
-	struct lb_router *router;         /* finds a client's route; NULL: no routes */
-	/* A route has these two only for blocks of its own. Its router knows the inherited ones. */
+	struct lb_router *router;         /* has a client's route and TLS; NULL in a route */
+	/* A route has these two only for blocks of its own. Sessions get them from the router. */
 	struct lb_tls *tls;                  /* with clients; NULL: no TLS */
 	struct lb_backend_tls *backend_tls;  /* with backends; NULL: no TLS */
 	struct lb_check_contexts *check_tls; /* for the health checks' thread; NULL: no TLS */

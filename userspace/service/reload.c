@@ -327,7 +327,7 @@ static void reload_commit(struct plan *p)
 		lb_sticky_tables_commit(s, p->targets[i].rule, p->targets[i].sticky);
 	if (s->cluster)
 		lb_limits_apply(lb_cluster_limits(s->cluster), lb_clock_ns() / 1000);
-	/* The pools of new SNI routes are filled now, so flows may get there. */
+	/* No old backend is left, and the pools of new routes are filled: see session/terms.h. */
 	for (size_t i = 0; i < p->count; i++)
 		lb_rule_commit_router(&p->targets[i]);
 	lb_service_observe_udp(s, true);

@@ -262,6 +262,10 @@ void lb_rule_commit(struct lb_service *s, struct lb_rule_change *c)
 		rule_commit_limits(s, c);
 	}
 	lb_tls_commit(&c->tls, rule);
+	if (rule->router) {
+		lb_router_succeed(c->router, rule->router);
+		__atomic_store_n(&rule->terms, lb_router_terms(c->router), __ATOMIC_RELAXED);
+	}
 	if (c->added)
 		lb_admission_add(s->admission, rule, c->config);
 	else

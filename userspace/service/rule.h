@@ -84,12 +84,12 @@ int lb_rule_prepare(struct lb_service *s, const struct lb_name_index *served,
 /* Undoes lb_rule_prepare(): frees the element of a rule that was added. */
 void lb_rule_abort(struct lb_service *s, struct lb_rule_change *c);
 /*
- * Brings the change into force for new connections, except for the SNI routes. The service is held,
+ * Brings the change into force for new connections, except for routes and TLS. The service is held,
  * and rule->config is still the old one. Workers may read the old parts until each of them has
  * ended its event-loop iteration.
  */
 void lb_rule_commit(struct lb_service *s, struct lb_rule_change *c);
-/* Brings the routes into force. Call this when the pools of new routes are filled. */
+/* Brings routes and TLS into force. Call this when all pools have their new backends. */
 void lb_rule_commit_router(struct lb_rule_change *c);
 void lb_rule_change_fini(struct lb_rule_change *c);
 

@@ -8,6 +8,7 @@ import shutil
 import socket
 import ssl
 import struct
+import threading
 import time
 
 import pytest
@@ -387,6 +388,106 @@ def test_a_reload_gets_no_waiting_client_around_a_client_ca(net, daemon, backend
                          routes=[ssh, to("B", names=["b.example"])]))
         second.sendall(b"GET /")
         assert greeting(second, b"GET /") == "-"
+
+
+HEADER = b"PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\n"
+PATIENT = {"handshake_ms": 60000, "inspect_ms": 60000}
+
+
+def wait_for_clients(d, count):
+    wait_until(lambda: d.metric("l4lb_active_connections", rule="r") == count, 5, "they wait")
+
+
+@pytest.mark.parametrize("change", ["tls", "backend_tls", "refuse", "nothing"])
+def test_a_client_that_awaits_its_header_gets_no_backend_that_came_with_other_terms(
+        net, daemon, backends, ca, pair, change):
+    keys = {"accept_proxy_protocol": [CLIENT_ADDR[4]], "timeouts": PATIENT}
+    new = {"tls": {"tls": pair.config()}, "backend_tls": {"backend_tls": {"ca": str(ca.cert)}},
+           "refuse": {"routes": [{"name": "no", "clients": ["192.0.2.1"], "refuse": True}]},
+           "nothing": {}}[change]
+    with daemon(config(**keys)) as d, open_plain(net) as c:
+        wait_for_clients(d, 1)
+        reload(d, config("A", **keys, **new))
+        c.sendall(HEADER)
+        assert greeting(c) == ("-" if new else "A")
+
+
+def test_a_client_that_awaits_its_header_gets_around_no_client_ca_that_moves_into_a_route(
+        net, daemon, backends, ca, pair):
+    keys = {"accept_proxy_protocol": [CLIENT_ADDR[4]], "timeouts": PATIENT}
+    asks = {"client_ca": str(ca.cert)}
+    with daemon(config(tls={**pair.config(), **asks}, **keys)) as d, open_plain(net) as raw:
+        wait_for_clients(d, 1)
+        reload(d, config(tls=pair.config(), sni=[to("D", names=["*"], tls=asks)], **keys))
+        raw.sendall(HEADER)
+        with tls.client_context(ca.cert).wrap_socket(raw, server_hostname="a.example") as c:
+            assert greeting(c) == "-"
+
+
+@pytest.mark.parametrize("stays", [False, True], ids=["replaced", "added"])
+def test_a_client_in_its_handshake_gets_no_backend_that_came_with_a_client_ca(
+        net, daemon, backends, ca, pair, stays):
+    new = config("A", tls={**pair.config(), "client_ca": str(ca.cert)}, balance="first")
+    new["rules"][0]["backends"] += [addr("D")] * stays
+    with daemon(config(tls=pair.config(), timeouts=PATIENT)) as d, open_plain(net) as raw:
+        wait_for_clients(d, 1)
+        reload(d, new)
+        with tls.client_context(ca.cert).wrap_socket(raw, server_hostname="a.example") as c:
+            assert greeting(c) == ("D" if stays else "-")
+
+
+@pytest.mark.parametrize("change", ["refuse", "clients", "nothing"])
+def test_a_queued_client_gets_no_backend_that_came_with_other_routes(net, daemon, backends, change):
+    def routes(letter, refused="192.0.2.1", served="0.0.0.0/0"):
+        return config(None, backend_connection_limit=1, queue={"max": 1, "timeout_ms": 60000},
+                      routes=[{"name": "no", "clients": [refused], "refuse": True},
+                              {**to(letter, clients=[served]), "name": "yes"}])
+
+    new = {"refuse": {"refused": CLIENT_ADDR[4]}, "clients": {"served": "192.0.2.0/24"},
+           "nothing": {}}[change]
+    with daemon(routes("A")) as d, open_plain(net) as first:
+        assert greeting(first) == "A"
+        with open_plain(net) as second:
+            wait_for_clients(d, 2)
+            reload(d, routes("B", **new))
+            assert greeting(second) == ("-" if new else "B")
+
+
+@pytest.mark.parametrize("acceleration", ["relay", "auto"])
+def test_no_client_gets_around_tls_while_reloads_move_it(net, daemon, backends, pair, acceleration):
+    """Only backend C ever serves clients without TLS. On `auto`, its rule suits `nat`."""
+    def knock():
+        while not done.is_set():
+            try:
+                with open_plain(net) as c:
+                    c.sendall(b"plain")
+                    met.append(c.recv(1))
+            except OSError:
+                met.append(b"")
+
+    routed = [to("A", tls=pair.config())]
+    rounds = [config("D", acceleration, routes=routed),
+              config("B", acceleration, tls=pair.config()), config("C", acceleration)]
+    for i, one in enumerate(rounds):
+        # Further rules make a reload take longer.
+        one["rules"] += [rule(f"x{n}", f"127.0.0.1:{20000 + n}", [addr(PLAIN[i])])
+                         for n in range(100)]
+    met, done = [], threading.Event()
+    crowd = [threading.Thread(target=knock) for _ in range(3)]
+    with daemon(rounds[2]) as d:
+        for thread in crowd:
+            thread.start()
+        try:
+            for i in [0, 1, 0, 2, 1, 2] * 3:
+                reload(d, rounds[i])
+                seen = len(met)
+                wait_until(lambda: met[seen + 9:] and (i != 2 or b"C" in met[seen:]), 10,
+                           "clients come")
+        finally:
+            done.set()
+            for thread in crowd:
+                thread.join()
+    assert not set(met) & {b"A", b"B", b"D"}
 
 
 def test_a_slow_hello_is_not_taken_for_one_without_a_name(net, daemon, backends, ca, pair):

@@ -287,11 +287,13 @@ static void only_checks_of_routes_that_pass_tls_through_use_tls(void **state)
 		assert_int_equal(m.rules[i].config->health_check.tls, i == 1);
 }
 
-static void without_routes_there_is_no_router(void **state)
+static void a_rule_without_routes_has_only_its_own_choice(void **state)
 {
 	LB_AUTO(unmake) struct made m = make(B);
 
-	assert_null(m.router);
+	assert_false(lb_router_has_routes(m.router));
+	assert_ptr_equal(lb_router_choice(m.router, m.rules)->rule, m.rules);
+	assert_null(lb_router_choice(m.router, m.rules + 1));
 }
 
 int main(void)
@@ -305,7 +307,7 @@ int main(void)
 		cmocka_unit_test(a_route_behind_one_that_takes_all_its_clients_gets_a_warning),
 		cmocka_unit_test(the_last_of_the_most_routes_is_found),
 		cmocka_unit_test(only_checks_of_routes_that_pass_tls_through_use_tls),
-		cmocka_unit_test(without_routes_there_is_no_router),
+		cmocka_unit_test(a_rule_without_routes_has_only_its_own_choice),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -33,6 +33,7 @@
 #include "tcp/session/connect_socket.h"
 #include "tcp/session/connect_source.h"
 #include "tcp/session/target.h"
+#include "tcp/session/terms.h"
 #include "tcp/sockets/tls_relay.h"
 
 /* Tries that fail at once make no event. After so many, the worker's other flows get a turn. */
@@ -269,6 +270,25 @@ static enum lb_step connect_on_start_failed(struct lb_session *s, int err)
 	return LB_STEP_CLOSE;
 }
 
+/* Gives back <b>, which is not for this client. LB_STEP_NEXT: another backend may be. */
+static enum lb_step connect_pass_over(struct lb_session *s, struct lb_backend *b)
+{
+	struct lb_tried *tried = &s->plan.tried;
+	/* Passing over costs no try, so new rounds could begin with it for ever. */
+	bool goes_on = (!s->passed_over || tried->count) && !lb_tried_add(tried, b->id);
+	const struct lb_select_ask ask = {.tried = lb_tried_ids(tried),
+					  .tried_count = tried->count};
+
+	s->passed_over = true;
+	s->backend = b;
+	lb_slots_release_backend(&s->slots);
+	if (goes_on && lb_select_accepts_any(s->served_by->select, &ask))
+		return LB_STEP_NEXT;
+	s->reason = LB_REASON_NO_BACKEND;
+	s->pair.detail = "a reload has changed the backends together with TLS or routes";
+	return LB_STEP_CLOSE;
+}
+
 /*
  * Connects to <b>, which was selected for this session, for up to <ms>. Returns LB_STEP_NEXT when
  * <b> is not usable and the caller should try the next backend.
@@ -277,6 +297,8 @@ static enum lb_step connect_try_backend(struct lb_session *s, struct lb_backend 
 {
 	int err;
 
+	if (!lb_terms_allow(s, b))
+		return connect_pass_over(s, b);
 	s->port_closed = s->port_silent = false;
 	connect_backend_set(s, b);
 	if (!lb_session_aim(s)) {

@@ -107,15 +107,6 @@ static void route_set_keepalive(struct lb_session *s)
 		lb_keepalive_replace(s->pair.leg[LB_LEG_CLIENT].watch.fd, own);
 }
 
-/*
- * Returns the rule's router. NULL: a reload has removed the routes since the client came. A reload
- * frees a router only after the current event-loop iteration.
- */
-static const struct lb_router *route_router_of(const struct lb_session *s)
-{
-	return __atomic_load_n(&s->rule->router, __ATOMIC_ACQUIRE);
-}
-
 /* Acts on the last answer of the router. A removed route stays until it counts no flow any more. */
 static enum lb_step route_take(struct lb_session *s, enum lb_routing routing,
 			       const struct lb_route_choice *route)
@@ -132,11 +123,11 @@ static enum lb_step route_take(struct lb_session *s, enum lb_routing routing,
 }
 
 /* The rule has no routes any more, so the client is treated like a new one. */
-static enum lb_step route_take_rule(struct lb_session *s)
+static enum lb_step route_take_rule(struct lb_session *s, const struct lb_router *router)
 {
 	route_stop_waiting(s);
 	s->routed = false;
-	lb_terms_take_rule(s);
+	lb_terms_take_rule(s, router);
 	return LB_STEP_NEXT;
 }
 
@@ -290,11 +281,12 @@ static enum lb_step route_by_order(struct lb_session *s, const struct lb_router 
 /* <closed>: the client sends nothing more. <late>: its time is over. */
 static enum lb_step route_look(struct lb_session *s, bool closed, bool late)
 {
-	const struct lb_router *router = route_router_of(s);
+	const struct lb_router *router = lb_terms_router(s);
 	struct look l;
 
-	if (!router)
-		return route_take_rule(s);
+	if (!lb_router_has_routes(router))
+		return route_take_rule(s, router);
+	s->terms = lb_router_terms(router);
 	if (!route_peek(s, &l, closed || late))
 		return lb_session_client_left(s, LB_REASON_RESET_BY_CLIENT);
 	if (lb_config_routes_by_order(lb_router_config(router)))
@@ -358,7 +350,7 @@ static bool route_keeps_handshake(struct lb_session *s, const struct lb_tls *tls
 static enum lb_step route_look_decrypted(struct lb_session *s, bool late)
 {
 	static const char outdated[] = "a reload has changed tls since its handshake";
-	const struct lb_router *router = route_router_of(s);
+	const struct lb_router *router = lb_terms_router(s);
 	const struct lb_direction *dir = &s->pair.dir[LB_LEG_CLIENT];
 	int more = lb_tls_relay_read_ahead(&s->pair, LB_GREETING_BYTES);
 	const struct lb_route_choice *route = NULL;
@@ -374,10 +366,11 @@ static enum lb_step route_look_decrypted(struct lb_session *s, bool late)
 
 	if (more < 0)
 		return route_end(s, LB_REASON_FULL, NULL);
-	if (!router && !route_keeps_handshake(s, __atomic_load_n(&s->rule->tls, __ATOMIC_ACQUIRE)))
-		return route_end(s, LB_REASON_TLS_FAILED, outdated);
-	if (!router)
-		return route_take_rule(s);
+	if (!lb_router_has_routes(router))
+		return route_keeps_handshake(s, lb_router_choice(router, s->rule)->tls)
+			       ? route_take_rule(s, router)
+			       : route_end(s, LB_REASON_TLS_FAILED, outdated);
+	s->terms = lb_router_terms(router);
 	route_recall_hello(s, &hello, alpn);
 	routing = lb_router_find(router, &g, &route);
 	if (routing == LB_ROUTING_NEEDS_BYTES || routing == LB_ROUTING_NEEDS_HELLO)

@@ -28,21 +28,55 @@ void lb_terms_take(struct lb_session *s, struct lb_tls *tls, struct lb_backend_t
 		s->backend_tls = lb_backend_tls_hold(backend_tls);
 }
 
-void lb_terms_take_rule(struct lb_session *s)
+void lb_terms_take_rule(struct lb_session *s, const struct lb_router *router)
 {
-	lb_terms_take(s, __atomic_load_n(&s->rule->tls, __ATOMIC_ACQUIRE),
-		      __atomic_load_n(&s->rule->backend_tls, __ATOMIC_ACQUIRE));
+	const struct lb_route_choice *own = lb_router_choice(router, s->rule);
+
+	s->terms = lb_router_terms(router);
+	lb_terms_take(s, own->tls, own->backend_tls);
 }
 
 void lb_terms_begin(struct lb_session *s)
 {
-	s->routed = __atomic_load_n(&s->rule->router, __ATOMIC_ACQUIRE);
+	const struct lb_router *router = lb_terms_router(s);
+
+	s->routed = lb_router_has_routes(router);
 	if (!s->routed)
-		lb_terms_take_rule(s);
+		lb_terms_take_rule(s, router);
+}
+
+void lb_terms_renew(struct lb_session *s)
+{
+	const struct lb_router *router = lb_terms_router(s);
+
+	if (s->routed || lb_router_has_routes(router) || !lb_router_choice(router, s->rule)->tls)
+		return;
+	lb_tls_free(&s->tls);
+	lb_backend_tls_free(&s->backend_tls);
+	lb_terms_take_rule(s, router);
+}
+
+bool lb_terms_allow(const struct lb_session *s, const struct lb_backend *b)
+{
+	return __atomic_load_n(&b->terms, __ATOMIC_RELAXED) <= s->terms;
+}
+
+static void terms_renew_backend_tls(struct lb_session *s)
+{
+	const struct lb_route_choice *newest = lb_router_choice(lb_terms_router(s), s->served_by);
+
+	/* The new settings are not meant for a backend that the reload has removed. */
+	if (!newest || !newest->backend_tls ||
+	    __atomic_load_n(&s->backend->out, __ATOMIC_RELAXED) & LB_BACKEND_LEFT)
+		return;
+	lb_backend_tls_free(&s->backend_tls);
+	s->backend_tls = lb_backend_tls_hold(newest->backend_tls);
 }
 
 void lb_terms_connected(struct lb_session *s)
 {
 	if (s->rule->same_host || s->served_by->same_host || s->backend->same_host)
 		lb_carrier_bypass(&s->pair);
+	if (s->backend_tls)
+		terms_renew_backend_tls(s);
 }

@@ -3,11 +3,22 @@
  * What a session keeps of its rule from its beginning. A reload may turn TLS or routes on or off,
  * but a client that speaks TLS must not be taken for one that does not, nor its decrypted data go
  * to a backend that expects TLS. Worker's thread only.
+ *
+ * Nor may a client get the terms of one configuration and a backend of another. A reload changes
+ * the backends first and the router last, so new terms never meet an old backend. A session with
+ * old terms passes over the backends that came with newer ones.
  */
 #ifndef LB_TCP_SESSION_TERMS_H
 #define LB_TCP_SESSION_TERMS_H
 
+#include "rule/router.h"
 #include "tcp/session/session.h"
+
+/* Returns the rule's router. A reload frees it only after the current event-loop iteration. */
+static inline const struct lb_router *lb_terms_router(const struct lb_session *s)
+{
+	return __atomic_load_n(&s->rule->router, __ATOMIC_ACQUIRE);
+}
 
 /*
  * The first stage calls this when the client was accepted. It notes what the rule says now. With
@@ -19,11 +30,19 @@ void lb_terms_begin(struct lb_session *s);
  * session whose route is selected after its handshake comes here twice, first for <tls> alone.
  */
 void lb_terms_take(struct lb_session *s, struct lb_tls *tls, struct lb_backend_tls *backend_tls);
-/* The same with the contexts that the rule has now. */
-void lb_terms_take_rule(struct lb_session *s);
+/* The same with all that <router>, which has no routes, gives its clients. */
+void lb_terms_take_rule(struct lb_session *s, const struct lb_router *router);
+/*
+ * The client's handshake begins. Without routes the client may have waited since it was accepted,
+ * for its PROXY header or for a limit. It gets the newest contexts, if the rule still has TLS and
+ * no routes.
+ */
+void lb_terms_renew(struct lb_session *s);
+/* Whether the session's terms are good for <b>. */
+bool lb_terms_allow(const struct lb_session *s, const struct lb_backend *b);
 /*
  * The session has connected to its backend. Meanwhile a reload may have brought same_host_bypass
- * into force for one of the two connections.
+ * into force for one of the two connections, or changed which certificates of backends to trust.
  */
 void lb_terms_connected(struct lb_session *s);
 

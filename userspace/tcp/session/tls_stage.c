@@ -212,18 +212,10 @@ static enum lb_step tls_in_step(struct lb_session *s, bool again)
 enum lb_step lb_tls_in_enter(struct lb_session *s)
 {
 	struct lb_leg *leg = &s->pair.leg[LB_LEG_CLIENT];
-	struct lb_tls *newest = __atomic_load_n(&s->rule->tls, __ATOMIC_ACQUIRE);
 
 	if (!s->tls)
 		return LB_STEP_NEXT;
-	/*
-	 * The client may have waited since it was accepted, for its PROXY header or for a limit. A
-	 * route has only just been selected, together with its context.
-	 */
-	if (newest && !s->routed) {
-		lb_tls_free(&s->tls);
-		s->tls = lb_tls_hold(newest);
-	}
+	lb_terms_renew(s);
 	leg->tls.ssl = lb_tls_accept(s->tls, leg->watch.fd);
 	if (!leg->tls.ssl ||
 	    (s->routed && lb_tls_bind_to_name(s->tls, leg->tls.ssl, s->sni ? s->sni : ""))) {
@@ -301,21 +293,10 @@ static enum lb_step tls_out_step(struct lb_session *s, bool again)
 enum lb_step lb_tls_out_enter(struct lb_session *s)
 {
 	struct lb_leg *leg = &s->pair.leg[LB_LEG_BACKEND];
-	const struct lb_rule *owner =
-		s->served_by->config->shares_backend_tls ? s->rule : s->served_by;
-	struct lb_backend_tls *newest = __atomic_load_n(&owner->backend_tls, __ATOMIC_ACQUIRE);
 
 	lb_terms_connected(s);
 	if (!s->backend_tls)
 		return LB_STEP_NEXT;
-	/*
-	 * The TLS settings are loaded anew for each backend that is tried: a reload may have
-	 * changed which certificates to trust.
-	 */
-	if (newest) {
-		lb_backend_tls_free(&s->backend_tls);
-		s->backend_tls = lb_backend_tls_hold(newest);
-	}
 	leg->tls.ssl = lb_backend_tls_open(s->backend_tls, leg->watch.fd, s->backend->config,
 					   &s->backend->addr, s->pair.leg[LB_LEG_CLIENT].tls.ssl);
 	if (!leg->tls.ssl) {

@@ -23,6 +23,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "limits/client_connection_limit.h"
+#include "rule/router.h"
 #include "tcp/session/handover.h"
 #include "tcp/session/session.h"
 
@@ -134,6 +135,9 @@ static inline void daemon_open(struct daemon *d)
 	d->config.name = (char *)"web";
 	d->config.timeouts.connect_ms = d->config.timeouts.handshake_ms = 5000;
 	d->rule = (struct lb_rule){.config = &d->config, .id = 1};
+	assert_int_equal(lb_router_new(&d->rule.router, &d->config,
+				       &(struct lb_route_choice){.rule = &d->rule}, NULL),
+			 0);
 	assert_int_equal(lb_pool_new(&d->rule.pool), 0);
 	assert_int_equal(lb_select_new(&d->rule.select, d->rule.pool, d->config.balance), 0);
 	assert_int_equal(lb_client_connection_limit_new(&d->rule.client_connection_limit, 1000), 0);
@@ -150,6 +154,7 @@ static inline void daemon_close(struct daemon *d)
 	lb_select_free(&d->rule.select);
 	assert_true(lb_list_empty(&d->rule.pool->left));
 	lb_pool_free(&d->rule.pool);
+	lb_router_free(&d->rule.router);
 	lb_loop_free(d->env.carrier.loop);
 	lb_pipe_pool_fini(&d->env.carrier.pipes);
 	lb_slab_fini(&d->env.slab);

@@ -11,6 +11,8 @@
 
 #include <cmocka.h>
 
+#include "rule/router.h"
+
 #define HEADER "PROXY TCP4 192.0.2.77 198.51.100.5 5 443\r\n"
 
 struct fixture {
@@ -38,6 +40,9 @@ static int setup(void **state)
 	fx.config.proxy_protocol = LB_PROXY_PROTOCOL_V1;
 	fx.config.timeouts.handshake_ms = fx.config.timeouts.connect_ms = 1000;
 	fx.rule.config = &fx.config;
+	assert_int_equal(lb_router_new(&fx.rule.router, &fx.config,
+				       &(struct lb_route_choice){.rule = &fx.rule}, NULL),
+			 0);
 	fx.s.env = &fx.env;
 	fx.s.rule = fx.s.served_by = &fx.rule;
 	assert_int_equal(lb_addr_parse("203.0.113.9:4000", &fx.s.client), 0);
@@ -57,6 +62,7 @@ static int teardown(void **state)
 		close(fx.peer[i]);
 		close(fx.s.pair.leg[i].watch.fd);
 	}
+	lb_router_free(&fx.rule.router);
 	lb_loop_free(fx.env.carrier.loop);
 	free(fx.env.carrier.scratch);
 	return 0;

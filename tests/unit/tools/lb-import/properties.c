@@ -136,7 +136,7 @@ static unsigned int routed_port(const struct lb_config *config, const char *name
 	for (size_t i = 0; i < config->sni_routes_count; i++)
 		targets[i].rule = (const void *)&config->sni_routes[i];
 	assert_int_equal(lb_router_new(&router, config->rules, &own, targets), 0);
-	if (router)
+	if (lb_router_has_routes(router))
 		(void)lb_router_find(router, &greeting, &found);
 	route = (const void *)found->rule;
 	lb_router_free(&router);
