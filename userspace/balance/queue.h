@@ -46,6 +46,7 @@ struct lb_waiter {
 	struct lb_list others;    /* only of a client's first waiter */
 	struct lb_list same_hash; /* only of a client's first waiter: in queue->by_hash */
 	bool is_first;
+	bool has_place; /* it has waited in an earlier daemon, so a full queue takes it too */
 	struct lb_select_ask ask;
 	uint64_t client; /* lb_client_hash() */
 	struct lb_wakeup_queue *wakeups;

@@ -620,7 +620,7 @@ int lb_select_wait(struct lb_select *sel, struct lb_waiter *w, uint32_t max)
 	int err = -ENOSPC;
 
 	select_lock(sel);
-	if (sel->queue.count < max)
+	if (sel->queue.count < max || w->has_place)
 		err = lb_select_queue_add(&sel->queue, w);
 	if (!err) {
 		w->state = LB_WAITER_QUEUED;

@@ -195,7 +195,7 @@ int lb_rule_limit_wait(struct lb_rule_limit *l, struct lb_waiter *w, uint32_t ma
 	int err;
 
 	pthread_mutex_lock(&rule_limit_lock);
-	err = l->queue.count < max ? lb_select_queue_add(&l->queue, w) : -ENOSPC;
+	err = l->queue.count < max || w->has_place ? lb_select_queue_add(&l->queue, w) : -ENOSPC;
 	if (!err) {
 		w->state = LB_WAITER_QUEUED;
 		/* A slot may have become free since the worker asked. */

@@ -15,8 +15,12 @@ struct lb_takeover_message;
 
 /* --- the daemon that drains ------------------------------------------------------------------- */
 
-/* <fd>: the connection to the other daemon; borrowed. 0 or -ENOMEM. */
-int lb_takeover_flows_new(struct lb_takeover_flows **ret, struct lb_service *s, int fd);
+/*
+ * <fd>: the connection to the other daemon; borrowed. <waiters>: that daemon takes clients that
+ * wait in a queue (waiters.h); otherwise these get the slots of the flows that move. 0 or -ENOMEM.
+ */
+int lb_takeover_flows_new(struct lb_takeover_flows **ret, struct lb_service *s, int fd,
+			  bool waiters);
 /*
  * Hands over flows for about <ms> milliseconds. The next call looks at all flows again. True: more
  * may move at once, so none must be ended yet.
@@ -28,8 +32,8 @@ void lb_takeover_flows_free(struct lb_takeover_flows **f);
 /* --- the daemon that serves ------------------------------------------------------------------- */
 
 /*
- * Takes the flow of a FLOW message. Returns false when the flow is not taken, and goes on in the
- * other daemon.
+ * Takes the flow of a message FLOW or WAITER. Returns false when the flow is not taken, and goes on
+ * in the other daemon.
  */
 bool lb_takeover_flow_take(struct lb_service *s, struct lb_takeover_message *m);
 

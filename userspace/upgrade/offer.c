@@ -429,7 +429,7 @@ static void offer_on_taken(struct lb_takeover_offer *o)
 	offer_enter(o, LEFT);
 	(void)lb_takeover_set_timeout(o->peer, FLOWS_MS);
 	/* If memory is short, the flows stay here until they end. */
-	(void)lb_takeover_flows_new(&o->flows, o->service, o->peer);
+	(void)lb_takeover_flows_new(&o->flows, o->service, o->peer, o->them.knows_waiters);
 	lb_info("process %d, version %s, has taken over", o->them.pid, o->them.version);
 }
 

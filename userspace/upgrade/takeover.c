@@ -390,7 +390,7 @@ static void takeover_take_flow(struct lb_takeover *t, struct lb_service *s)
 
 static void takeover_take_news(struct lb_takeover *t, struct lb_service *s)
 {
-	if (t->message.kind == LB_TAKEOVER_FLOW)
+	if (t->message.kind == LB_TAKEOVER_FLOW || t->message.kind == LB_TAKEOVER_WAITER)
 		takeover_take_flow(t, s);
 	if (t->message.kind == LB_TAKEOVER_STATE)
 		takeover_take_state(t);

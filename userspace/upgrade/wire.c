@@ -39,6 +39,7 @@ static const struct {
 	[LB_TAKEOVER_RATES] = {sizeof(struct lb_takeover_rule), false, 1},
 	[LB_TAKEOVER_STICKY] = {sizeof(struct lb_takeover_rule), false, 1},
 	[LB_TAKEOVER_PORTS] = {sizeof(struct lb_takeover_port), true, 1},
+	[LB_TAKEOVER_WAITER] = {sizeof(struct lb_takeover_waiter), false, 1},
 	[LB_TAKEOVER_YOURS] = {0, false, 1},
 	[LB_TAKEOVER_STATE] = {0, false, 1},
 	[LB_TAKEOVER_TOOK] = {sizeof(struct lb_takeover_took)},
@@ -187,6 +188,7 @@ void lb_takeover_make_hello(struct lb_takeover_hello *ret, const char *instance)
 {
 	*ret = (struct lb_takeover_hello){.protocol = LB_TAKEOVER_PROTOCOL,
 					  .pid = getpid(),
+					  .knows_waiters = 1,
 					  .knows_sticky = 1,
 					  .knows_chunks = 1};
 	(void)snprintf(ret->version, sizeof(ret->version), "%s", LB_VERSION);

@@ -14,7 +14,7 @@
  *          ---- SYNC -------------------------->
  *          <--- RATES*, STICKY*, PORTS* --------  UDP is paused; the ports that are new
  *          <--- YOURS, with the state ----------
- *          <--- FLOW* --------------------------  flows that can go over
+ *          <--- FLOW*, WAITER* -----------------  flows and waiting clients that can go over
  *          ---- TOOK* ------------------------->
  *          <--- DRAINS*, STATE* ----------------  until the last flow has ended
  *
@@ -64,12 +64,13 @@ enum lb_takeover_kind {
 	 * long is in a sealed memfd, which is the third descriptor.
 	 */
 	LB_TAKEOVER_FLOW,
-	LB_TAKEOVER_TOOK, /* struct lb_takeover_took: the answer to each FLOW */
+	LB_TAKEOVER_TOOK, /* struct lb_takeover_took: the answer to each FLOW and WAITER */
 	/* struct lb_takeover_rule; many struct lb_sticky_record in a sealed memfd */
 	LB_TAKEOVER_STICKY,
 	/* struct lb_takeover_port, one for each descriptor; only after LB_TAKEOVER_UDP_FLOWS */
 	LB_TAKEOVER_PORTS,
-	LB_TAKEOVER_SYNC, /* the new daemon sends it back when it has taken the ports so far */
+	LB_TAKEOVER_SYNC,   /* the new daemon sends it back when it has taken the ports so far */
+	LB_TAKEOVER_WAITER, /* struct lb_takeover_waiter and the client's descriptor */
 	LB_TAKEOVER_KIND_MAX_
 };
 
@@ -77,7 +78,8 @@ enum lb_takeover_kind {
 struct lb_takeover_hello {
 	uint32_t protocol;
 	int32_t pid;
-	char version[LB_TAKEOVER_NAME_MAX - 3]; /* ends with NUL, as all texts here */
+	char version[LB_TAKEOVER_NAME_MAX - 4]; /* ends with NUL, as all texts here */
+	uint8_t knows_waiters;                  /* 1: it takes messages of the kind WAITER */
 	uint8_t stands_in;    /* 1: the stand-in of a restart; <pid> is that of the main process */
 	uint8_t knows_sticky; /* 1: it takes messages of the kind STICKY */
 	uint8_t knows_chunks; /* 1: it can adopt a table of grafts that grows in chunks */
@@ -97,6 +99,17 @@ struct lb_takeover_port {
 struct lb_takeover_rule {
 	char name[LB_TAKEOVER_RULE_MAX];
 };
+
+/* A client that waits in a queue. The fields are those of struct lb_handover. */
+struct lb_takeover_waiter {
+	uint64_t accept_ns, until_ms;
+	struct lb_addr client, destination;
+	uint32_t lead_in;
+	uint8_t client_named, has_slot;
+	uint8_t pad[2];
+	struct lb_takeover_rule rule;
+};
+_Static_assert(sizeof(struct lb_takeover_waiter) == 464, "other versions expect this size");
 
 enum lb_takeover_what {
 	LB_TAKEOVER_UDP_FLOWS, /* in struct lb_takeover_taken only; older daemons leave it 0 */

@@ -14,9 +14,11 @@
 #include "base/cleanup.h"
 #include "flow/store.h"
 #include "rule/refusal.h"
+#include "tcp/session/connect.h"
 #include "tcp/session/connect_socket.h"
 #include "tcp/session/session.h"
 #include "tcp/session/target.h"
+#include "tcp/session/terms.h"
 #include "tcp/session/tls_stage.h"
 #include "tcp/sockets/graft/window.h"
 #include "tcp/sockets/relay.h"
@@ -24,6 +26,21 @@
 #include "tcp/sockets/urgent.h"
 
 /* --- the old daemon --------------------------------------------------------------------------- */
+
+bool lb_handover_is_waiter(const struct lb_session *s)
+{
+	return (s->waiting || s->awaits_slot) && !s->pair.leg[LB_LEG_CLIENT].tls.ssl;
+}
+
+/*
+ * The new daemon takes no flow of a rule or route with TLS. A reload may have turned TLS on or off
+ * since this flow began.
+ */
+bool lb_handover_never_moves(const struct lb_session *s)
+{
+	return s->pair.bypassed || lb_config_uses_tls(s->served_by->config) ||
+	       lb_tls_stage_is_used(s);
+}
 
 static uint32_t handover_held_size(const struct lb_direction *dir)
 {
@@ -39,11 +56,7 @@ static int handover_bring_to_relay(struct lb_session *s)
 	struct lb_pair *p = &s->pair;
 	int err;
 
-	/*
-	 * The new daemon takes no flow of a rule or route with TLS. A reload may have turned TLS
-	 * on or off since this flow began.
-	 */
-	if (p->bypassed || lb_config_uses_tls(s->served_by->config) || lb_tls_stage_is_used(s))
+	if (lb_handover_never_moves(s))
 		return -EOPNOTSUPP;
 	/* When one peer has reset its connection, the rest of the flow ends in this daemon. */
 	if (!s->carrying || p->reset.on)
@@ -119,11 +132,44 @@ static void handover_describe(struct lb_handover *h, const struct lb_session *s)
 	h->connected_ns = s->connected_ns;
 }
 
-int lb_handover_freeze(struct lb_session *s, struct lb_handover **ret)
+static void handover_take_flow(struct lb_handover *h, struct lb_session *s)
 {
 	struct lb_pair *p = &s->pair;
+
+	if (p->graft.state == LB_PAIR_GRAFT_WATCHED)
+		lb_graft_window_restore(p);
+	lb_session_count_bytes(s);
+	handover_describe(h, s);
+	for (unsigned int d = 0; d < 2; d++)
+		handover_take_held(&p->dir[d], &h->dir[d]);
+}
+
+static void handover_take_waiter(struct lb_handover *h, struct lb_session *s)
+{
+	snprintf(h->rule, sizeof(h->rule), "%s", s->rule->config->name);
+	h->leg[LB_LEG_CLIENT].lead_in = s->pair.leg[LB_LEG_CLIENT].lead_in;
+	h->client = s->client;
+	h->client_named = s->client_named;
+	h->destination = s->destination;
+	h->accept_ns = s->accept_ns;
+	h->wait_until_ms = s->wait_until_ms;
+	h->has_slot = s->has_rule_slot;
+	lb_connect_leave(s);
+}
+
+static void handover_take_slots(struct lb_handover *h, struct lb_session *s)
+{
+	if (!lb_config_has_rule_limit(s->rule->config) && !(s->backend && s->backend->limit))
+		return;
+	lb_slots_release_client(&s->slots, &s->client);
+	h->slots = lb_slots_split(&s->slots);
+}
+
+static int handover_freeze(struct lb_session *s, bool keeps_slots, struct lb_handover **ret)
+{
+	bool waits = lb_handover_is_waiter(s);
+	int fd[2], err = waits ? 0 : handover_bring_to_relay(s);
 	struct lb_handover *h;
-	int fd[2], err = handover_bring_to_relay(s);
 
 	if (err)
 		return err;
@@ -131,17 +177,22 @@ int lb_handover_freeze(struct lb_session *s, struct lb_handover **ret)
 	if (!h)
 		return -ENOMEM;
 	lb_list_init(&h->node);
-	if (p->graft.state == LB_PAIR_GRAFT_WATCHED)
-		lb_graft_window_restore(p);
-	lb_session_count_bytes(s);
-	handover_describe(h, s);
-	for (unsigned int d = 0; d < 2; d++)
-		handover_take_held(&p->dir[d], &h->dir[d]);
+	if (waits)
+		handover_take_waiter(h, s);
+	else
+		handover_take_flow(h, s);
+	if (keeps_slots)
+		handover_take_slots(h, s);
 	lb_session_take_out(s, fd);
 	for (unsigned int i = 0; i < 2; i++)
 		h->leg[i].fd = fd[i];
 	*ret = h;
 	return 0;
+}
+
+int lb_handover_freeze(struct lb_session *s, struct lb_handover **ret)
+{
+	return handover_freeze(s, false, ret);
 }
 
 void lb_handover_sweep_begin(struct lb_flow_env *env, struct lb_handover_sweep *sweep)
@@ -164,7 +215,8 @@ size_t lb_handover_sweep_next(struct lb_flow_env *env, struct lb_handover_sweep 
 			break;
 		}
 		spent += LB_FLOW_PRICE_OF_ASKING;
-		if ((sweep->wants && !sweep->wants(sweep->arg, s)) || lb_handover_freeze(s, &h))
+		if ((sweep->wants && !sweep->wants(sweep->arg, s)) ||
+		    handover_freeze(s, sweep->keeps_slots, &h))
 			continue;
 		lb_list_append(batch, &h->node);
 		frozen++;
@@ -187,6 +239,8 @@ const struct lb_rule *lb_handover_rule(const struct lb_rule *rules, size_t count
 
 		if (!rule->config || strcmp(rule->config->name, h->rule))
 			continue;
+		if (h->wait_until_ms)
+			return rule->of || lb_config_is_udp(rule->config) ? NULL : rule;
 		return lb_config_uses_tls(rule->config) ? NULL : rule;
 	}
 	return NULL;
@@ -231,10 +285,17 @@ static void handover_fill_pair(struct lb_pair *p, struct lb_handover *h)
 		p->why = h->why;
 }
 
+/*
+ * The record has no field for this reason that earlier versions would accept. What holds for all
+ * connections of the rule is known here too. Else the upgrade is the likely one.
+ */
+static uint8_t handover_nat_why(const struct lb_session *s)
+{
+	return (uint8_t)(__atomic_load_n(&s->rule->nat_why, __ATOMIC_RELAXED) ?: LB_WHY_CHANGING);
+}
+
 static void handover_fill(struct lb_session *s, struct lb_handover *h)
 {
-	enum lb_why nat_why = __atomic_load_n(&s->rule->nat_why, __ATOMIC_RELAXED);
-
 	lb_carrier_note_backend(&s->pair, &h->backend_addr);
 	handover_fill_pair(&s->pair, h);
 	s->port = lb_addr_port(&h->backend_addr);
@@ -244,11 +305,7 @@ static void handover_fill(struct lb_session *s, struct lb_handover *h)
 	s->stalled = h->stalled;
 	s->first_counted = h->first_counted;
 	s->tries = h->tries;
-	/*
-	 * The record has no field for this reason that earlier versions would accept. What holds
-	 * for all connections of the rule is known here too. Else the upgrade is the likely one.
-	 */
-	s->nat_why = (uint8_t)(nat_why ? nat_why : LB_WHY_CHANGING);
+	s->nat_why = handover_nat_why(s);
 	s->accept_ns = h->accept_ns;
 	s->try_ns = h->try_ns;
 	s->connected_ns = h->connected_ns;
@@ -256,7 +313,47 @@ static void handover_fill(struct lb_session *s, struct lb_handover *h)
 		s->counted_bytes[d] = h->dir[d].bytes;
 }
 
-int lb_handover_resume(struct lb_flow_env *env, const struct lb_rule *rule, struct lb_handover **ph)
+static void handover_fill_waiter(struct lb_session *s, const struct lb_handover *h)
+{
+	struct lb_leg *leg = &s->pair.leg[LB_LEG_CLIENT];
+	uint64_t now_ms = lb_loop_now_ms(s->env->carrier.loop), accept_ms = h->accept_ns / 1000000;
+
+	lb_terms_begin(s);
+	leg->lead_in = h->leg[LB_LEG_CLIENT].lead_in;
+	s->client_named = h->client_named;
+	s->destination = h->destination;
+	s->nat_why = handover_nat_why(s);
+	s->accept_ns = h->accept_ns;
+	s->queued_ms = now_ms > accept_ms ? (uint32_t)(now_ms - accept_ms) : 0;
+	/* A time in the past would begin a new wait. */
+	s->wait_until_ms = h->wait_until_ms > now_ms ? h->wait_until_ms : now_ms + 1;
+	s->waiter.has_place = s->passed = true;
+	lb_slots_adopt_client(&s->slots, &s->client);
+	if (h->has_slot)
+		lb_slots_adopt(&s->slots, NULL);
+}
+
+static int handover_resume_waiter(struct lb_flow_env *env, const struct lb_rule *rule,
+				  struct lb_handover **ph)
+{
+	struct lb_handover *h = *ph;
+	struct lb_session *s;
+	int err = lb_session_restore_waiter(&s, env, rule, &h->client, h->leg[LB_LEG_CLIENT].fd);
+
+	if (err)
+		return err;
+	handover_fill_waiter(s, h);
+	h->leg[LB_LEG_CLIENT].fd = -1;
+	lb_handover_forget(ph);
+	if (lb_is_banned(s->rule->bans, s->rule, &s->client))
+		lb_session_close(s, LB_REASON_BANNED, false);
+	else
+		lb_session_resume(s);
+	return 0;
+}
+
+static int handover_resume_flow(struct lb_flow_env *env, const struct lb_rule *rule,
+				struct lb_handover **ph)
 {
 	struct lb_handover *h = *ph;
 	const int fd[2] = {h->leg[0].fd, h->leg[1].fd};
@@ -280,4 +377,10 @@ int lb_handover_resume(struct lb_flow_env *env, const struct lb_rule *rule, stru
 	else
 		lb_session_resume(s);
 	return 0;
+}
+
+int lb_handover_resume(struct lb_flow_env *env, const struct lb_rule *rule, struct lb_handover **h)
+{
+	return (*h)->wait_until_ms ? handover_resume_waiter(env, rule, h)
+				   : handover_resume_flow(env, rule, h);
 }

@@ -12,8 +12,11 @@
  * new daemon counts from there on. Only the new daemon writes the access-log line, which covers the
  * whole flow. A grafted flow needs none of this: its tables are pinned.
  *
- * Some flows are not handed over, and end in the old daemon: flows that are not established yet,
- * that speak TLS, or whose bytes may skip TCP (same_host_bypass).
+ * A waiter, a client in a queue, is handed over as its one connection. Nothing was read from it
+ * but a PROXY header, so it goes through the stages after admission again, with the same timeout.
+ *
+ * Some flows are not handed over, and end in the old daemon: flows that speak TLS, or whose bytes
+ * may skip TCP (same_host_bypass).
  *
  * While a flow is frozen, no daemon carries it, and its bytes wait in its sockets. When a takeover
  * fails, the old daemon resumes the flow itself. A flow must never resume twice: once the new
@@ -30,6 +33,7 @@
 
 #include "base/addr.h"
 #include "base/list.h"
+#include "flow/slots.h"
 #include "tcp/session/walk.h"
 #include "tcp/sockets/carrier.h"
 
@@ -88,9 +92,20 @@ struct lb_handover {
 	uint64_t start_ns;     /* when carrying began */
 	uint64_t last_ns;      /* when the last payload was moved */
 	uint64_t first_ns;     /* when the backend's first payload was moved; 0: never */
+	/* Only a waiter has these three. lb_handover_encode() is not for waiters. */
+	uint64_t wait_until_ms;     /* when the wait times out; 0: this is no waiter */
+	struct lb_addr destination; /* in its PROXY header */
+	bool has_slot;              /* it has a slot of its rule, and waits for a backend */
+	/* See lb_handover_sweep.keeps_slots. The owner must release them; nothing here does. */
+	struct lb_flow_slots slots;
 };
 
 /* --- the old daemon --------------------------------------------------------------------------- */
+
+/* Whether <s> waits in a queue, and could do so in another daemon. */
+bool lb_handover_is_waiter(const struct lb_session *s);
+/* Whether <s> cannot be handed over once it is connected. */
+bool lb_handover_never_moves(const struct lb_session *s);
 
 /*
  * Takes the flow of <s> out of its worker. Returns 0 when the session is gone; the caller then owns
@@ -119,11 +134,12 @@ struct lb_handover_sweep {
 	 */
 	bool (*wants)(void *arg, const struct lb_session *s);
 	void *arg;
+	bool keeps_slots; /* records get the flow's slots in the limits of its rule and backend */
 };
 
 /*
- * Begins a sweep. The caller has filled in <wants> and <arg>, and zeroed the rest. Every sweep must
- * be ended with lb_handover_sweep_end().
+ * Begins a sweep. The caller has zeroed <walk> and filled in the rest. Every sweep must be ended
+ * with lb_handover_sweep_end().
  */
 void lb_handover_sweep_begin(struct lb_flow_env *env, struct lb_handover_sweep *sweep);
 /*
@@ -169,8 +185,9 @@ void lb_handover_reset(struct lb_handover **h);
 
 /*
  * Returns the rule or SNI route in <rules> that <h> is a flow of. NULL: no rule has that name, or
- * the rule speaks TLS now. The flow then stays in the old daemon, like a flow of a rule that a
- * reload removes. The caller makes sure that <rules> do not change while it uses the result.
+ * the rule speaks TLS now, which only a waiter can begin. The flow then stays in the old daemon,
+ * like a flow of a rule that a reload removes. The caller makes sure that <rules> do not change
+ * while it uses the result.
  */
 const struct lb_rule *lb_handover_rule(const struct lb_rule *rules, size_t count,
 				       const struct lb_handover *h);

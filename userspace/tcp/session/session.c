@@ -534,8 +534,33 @@ int lb_session_restore(struct lb_session **ret, struct lb_flow_env *env,
 	return 0;
 }
 
+int lb_session_restore_waiter(struct lb_session **ret, struct lb_flow_env *env,
+			      const struct lb_rule *rule, const struct lb_addr *client, int fd)
+{
+	struct lb_session *s = session_make(env, rule, client);
+	int err;
+
+	if (!s)
+		return -ENOMEM;
+	err = lb_watch_add(env->carrier.loop, &s->pair.leg[LB_LEG_CLIENT].watch, fd, LB_LEG_EVENTS,
+			   session_on_leg_event);
+	if (err) {
+		lb_slab_put(&env->slab, s);
+		return err;
+	}
+	lb_session_locate(s, fd);
+	s->stage = STAGE_ADMIT;
+	session_enlist(s);
+	*ret = s;
+	return 0;
+}
+
 void lb_session_resume(struct lb_session *s)
 {
+	if (!s->carrying) {
+		session_step(s, LB_STEP_NEXT);
+		return;
+	}
 	/* The reset may have come while neither daemon had this session. */
 	if (session_has_missed_reset(s)) {
 		lb_session_close(s, LB_REASON_BACKEND_DOWN, false);
@@ -559,8 +584,10 @@ void lb_session_take_out(struct lb_session *s, int fd[2])
 		fd[i] = s->pair.leg[i].watch.fd;
 		lb_watch_remove(loop, &s->pair.leg[i].watch);
 	}
-	s->pair.carrier->stop(&s->pair);
+	if (s->carrying)
+		s->pair.carrier->stop(&s->pair);
 	lb_account_open(&s->env->account, s->rule, -1);
+	lb_tls_stage_leave(s);
 	session_leave_limits(s);
 	lb_slot_leave(s);
 	lb_route_leave(s);

@@ -188,11 +188,18 @@ void lb_session_let_go(struct lb_session *s);
 int lb_session_restore(struct lb_session **ret, struct lb_flow_env *env,
 		       const struct lb_rule *served_by, const struct lb_addr *client,
 		       struct lb_backend *backend, const int fd[2]);
+/*
+ * Like lb_session_restore(), for a waiter with the descriptor <fd>. The session has no slots, and
+ * lb_session_resume() takes it to the stage after admission.
+ */
+int lb_session_restore_waiter(struct lb_session **ret, struct lb_flow_env *env,
+			      const struct lb_rule *rule, const struct lb_addr *client, int fd);
 void lb_session_resume(struct lb_session *s);
 /*
- * For tcp/session/handover.c: removes a session that relay carries from this daemon. Nothing is
- * closed, logged or counted as an end. <fd> receives the descriptors, which the caller owns from
- * then on; what the pair holds is freed. The caller must call lb_session_count_bytes() before.
+ * For tcp/session/handover.c: removes a session that relay carries, or a waiter, from this daemon.
+ * Nothing is closed, logged or counted as an end. <fd> receives the descriptors, which the caller
+ * owns from then on; what the pair holds is freed. The caller must call lb_session_count_bytes()
+ * before, or for a waiter lb_connect_leave().
  */
 void lb_session_take_out(struct lb_session *s, int fd[2]);
 

@@ -7,15 +7,28 @@
 #include "tcp/session/slot_stage.h"
 
 #include <errno.h>
+#include <sys/param.h>
 
 #include "limits/client_key.h"
 #include "limits/rule_limit.h"
 #include "tcp/session/closed_client.h"
 
+/* The end of a wait without a time limit. */
+#define NEVER UINT64_MAX
+
+/* The session has its slot. If it has to wait for a backend, that is a new wait. */
+static enum lb_step slot_go_on(struct lb_session *s)
+{
+	s->wait_until_ms = 0;
+	s->waiter.has_place = false;
+	return LB_STEP_NEXT;
+}
+
 static enum lb_step slot_wait(struct lb_session *s)
 {
 	const struct lb_queue_config *queue = lb_config_rule_queue(s->rule->config);
 	struct lb_loop *loop = s->env->carrier.loop;
+	uint64_t now_ms = lb_loop_now_ms(loop);
 	int err;
 
 	s->reason = LB_REASON_RULE_LIMIT;
@@ -29,8 +42,11 @@ static enum lb_step slot_wait(struct lb_session *s)
 		return LB_STEP_CLOSE;
 	}
 	s->awaits_slot = true;
-	if (queue->timeout_ms)
-		lb_timer_start(loop, &s->timer, queue->timeout_ms);
+	/* A waiter of an earlier daemon has its time already. */
+	if (!s->wait_until_ms)
+		s->wait_until_ms = queue->timeout_ms ? now_ms + queue->timeout_ms : NEVER;
+	if (s->wait_until_ms != NEVER)
+		lb_timer_start(loop, &s->timer, MAX(s->wait_until_ms, now_ms) - now_ms);
 	else
 		lb_timer_stop(loop, &s->timer);
 	return LB_STEP_WAIT;
@@ -38,7 +54,10 @@ static enum lb_step slot_wait(struct lb_session *s)
 
 enum lb_step lb_slot_enter(struct lb_session *s)
 {
-	return lb_slots_take_rule(&s->slots) ? LB_STEP_NEXT : slot_wait(s);
+	/* Only a waiter of an earlier daemon can have a slot already. */
+	if (s->has_rule_slot)
+		return LB_STEP_NEXT;
+	return lb_slots_take_rule(&s->slots) ? slot_go_on(s) : slot_wait(s);
 }
 
 enum lb_step lb_slot_event(struct lb_session *s, unsigned int leg, uint32_t events)
@@ -66,7 +85,7 @@ enum lb_step lb_slot_end_wait(struct lb_session *s)
 	s->nat_why = __atomic_load_n(&s->rule->nat_why, __ATOMIC_RELAXED);
 	if (!s->nat_why)
 		s->nat_why = LB_WHY_BUSY;
-	return LB_STEP_NEXT;
+	return slot_go_on(s);
 }
 
 void lb_slot_leave(struct lb_session *s)

@@ -1,0 +1,201 @@
+/* SPDX-License-Identifier: MIT */
+/* See waiters.h. */
+#include "upgrade/waiters.h"
+
+#include <string.h>
+
+#include "base/array.h"
+#include "base/cleanup.h"
+#include "base/clock.h"
+#include "limits/rule_limit.h"
+#include "service/internal.h"
+#include "tcp/session/handover.h"
+#include "tcp/session/session.h"
+#include "upgrade/wire.h"
+
+/* What a survey has found for a rule or a route. */
+enum {
+	HAS_BACKEND = 1, /* a session has one of its backends */
+	HAS_SLOT = 2,    /* a session has a slot in the rule's limit */
+	ASKS = 4,        /* a session of the rule is not connected yet */
+};
+
+/* A shared limit in which the survey has found something. */
+struct shared {
+	const char *name;
+	uint8_t found;
+};
+
+struct lb_takeover_waiters {
+	const struct lb_service *s;
+	struct lb_flow_slots *kept;
+	size_t kept_count;
+	struct shared *shared;
+	size_t shared_count;
+	uint8_t found[]; /* by the index of the rule */
+};
+
+/* --- the survey ------------------------------------------------------------------------------- */
+
+static struct shared *waiters_find_shared(const struct lb_takeover_waiters *w, const char *name)
+{
+	for (size_t i = 0; i < w->shared_count; i++)
+		if (!strcmp(w->shared[i].name, name))
+			return &w->shared[i];
+	return NULL;
+}
+
+static void waiters_mark(struct lb_takeover_waiters *w, const struct lb_rule *rule, uint8_t found)
+{
+	if (w->found[rule->index] & found)
+		return;
+	w->found[rule->index] |= found;
+	for (size_t i = 0; i < rule->config->shared_limits_count; i++) {
+		const struct shared fresh = {rule->config->shared_limits[i].name, found};
+		struct shared *known = waiters_find_shared(w, fresh.name);
+
+		if (known)
+			known->found |= found;
+		else
+			(void)LB_ARRAY_APPEND(w->shared, w->shared_count, fresh);
+	}
+}
+
+/* Returns what was found for <rule>, and for the rules that share a limit with it. */
+static uint8_t waiters_found_around(const struct lb_takeover_waiters *w, const struct lb_rule *rule)
+{
+	uint8_t found = w->found[rule->index];
+
+	for (size_t i = 0; i < rule->config->shared_limits_count; i++) {
+		const struct shared *l =
+			waiters_find_shared(w, rule->config->shared_limits[i].name);
+
+		found |= l ? l->found : 0;
+	}
+	return found;
+}
+
+void lb_takeover_waiters_begin(struct lb_takeover_waiters *w)
+{
+	memset(w->found, 0, w->s->rules_count);
+	w->shared_count = 0;
+}
+
+void lb_takeover_waiters_note(struct lb_takeover_waiters *w, const struct lb_session *s,
+			      bool counts)
+{
+	if (!s->carrying)
+		waiters_mark(w, s->rule, ASKS);
+	if (counts && s->backend)
+		w->found[s->served_by->index] |= HAS_BACKEND;
+	if (counts && (s->backend || s->has_rule_slot))
+		waiters_mark(w, s->rule, HAS_SLOT);
+}
+
+bool lb_takeover_waiters_may_move(const struct lb_takeover_waiters *w, const struct lb_session *s)
+{
+	uint32_t own_max = s->rule->config->max_connections;
+
+	if (s->waiting)
+		return !(w->found[s->served_by->index] & HAS_BACKEND);
+	/* While the rule's own limit is full, the slots of other rules are of no use. */
+	if (own_max && lb_rule_limit_usage(s->rule->limit).used >= own_max)
+		return !(w->found[s->rule->index] & HAS_SLOT);
+	return !(waiters_found_around(w, s->rule) & HAS_SLOT);
+}
+
+/* --- the slots of flows that have moved ------------------------------------------------------- */
+
+void lb_takeover_waiters_keep(struct lb_takeover_waiters *w, struct lb_flow_slots *slots)
+{
+	if (LB_ARRAY_APPEND(w->kept, w->kept_count, *slots))
+		lb_slots_release(slots, NULL);
+}
+
+void lb_takeover_waiters_release(struct lb_takeover_waiters *w)
+{
+	for (size_t i = w->kept_count; i--;) {
+		if (waiters_found_around(w, lb_rule_whole(w->kept[i].rule)) & ASKS)
+			continue;
+		lb_slots_release(&w->kept[i], NULL);
+		w->kept[i] = w->kept[--w->kept_count];
+	}
+}
+
+int lb_takeover_waiters_new(struct lb_takeover_waiters **ret, const struct lb_service *s)
+{
+	struct lb_takeover_waiters *w = calloc(1, sizeof(*w) + s->rules_count);
+
+	if (!w)
+		return -ENOMEM;
+	w->s = s;
+	*ret = w;
+	return 0;
+}
+
+void lb_takeover_waiters_free(struct lb_takeover_waiters **pw)
+{
+	struct lb_takeover_waiters *w = LB_TAKE_PTR(*pw);
+
+	if (!w)
+		return;
+	for (size_t i = 0; i < w->kept_count; i++)
+		lb_pool_put(&w->kept[i].backend);
+	free(w->kept);
+	free(w->shared);
+	free(w);
+}
+
+/* --- the message ------------------------------------------------------------------------------ */
+
+_Static_assert(LB_TAKEOVER_RULE_MAX == LB_HANDOVER_RULE_MAX, "names are copied whole");
+
+int lb_takeover_waiter_send(int fd, const struct lb_handover *h)
+{
+	const struct lb_handover_leg *leg = &h->leg[LB_LEG_CLIENT];
+	struct lb_takeover_waiter body = {
+		.accept_ns = h->accept_ns,
+		.until_ms = h->wait_until_ms,
+		.client = h->client,
+		.destination = h->destination,
+		.lead_in = leg->lead_in,
+		.client_named = h->client_named,
+		.has_slot = h->has_slot,
+	};
+
+	memcpy(body.rule.name, h->rule, sizeof(body.rule.name));
+	return lb_takeover_send(fd, LB_TAKEOVER_WAITER, &body, sizeof(body), &leg->fd, 1);
+}
+
+static bool waiters_is_ip(const struct lb_addr *a)
+{
+	return a->sa.sa_family == AF_INET || a->sa.sa_family == AF_INET6;
+}
+
+int lb_takeover_waiter_read(struct lb_takeover_message *m, struct lb_handover **ret)
+{
+	struct lb_takeover_waiter body;
+	struct lb_handover *h;
+
+	memcpy(&body, m->body, sizeof(body));
+	if (!body.until_ms || body.accept_ns > lb_clock_ns() || !waiters_is_ip(&body.client) ||
+	    (body.destination.sa.sa_family && !waiters_is_ip(&body.destination)) ||
+	    !memchr(body.rule.name, '\0', sizeof(body.rule.name)))
+		return -EPROTO;
+	h = malloc(sizeof(*h));
+	if (!h)
+		return -ENOMEM;
+	*h = (struct lb_handover){
+		.leg = {{.fd = LB_TAKE_FD(m->fds[0]), .lead_in = body.lead_in}, {.fd = -1}},
+		.accept_ns = body.accept_ns,
+		.wait_until_ms = body.until_ms,
+		.client = body.client,
+		.destination = body.destination,
+		.client_named = body.client_named,
+		.has_slot = body.has_slot,
+	};
+	lb_list_init(&h->node);
+	memcpy(h->rule, body.rule.name, sizeof(h->rule));
+	*ret = h;
+	return 0;
+}
