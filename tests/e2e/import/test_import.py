@@ -176,6 +176,20 @@ def the_clients_of_a_server_that_is_down_get_the_others(s):
     assert s.by_name("a.example.org") == ["B"]
 
 
+@story("track.cfg")
+def a_server_follows_the_check_of_the_one_that_it_tracks(s):
+    s.servers["A"].healthy = False
+    at_a = s.hold("A")
+    s.servers["C"].healthy = False
+    s.wait_down("A")
+    wait_cut(at_a)
+    at_b = s.hold("B")
+    s.servers["C"].healthy = True
+    s.wait_up("A")
+    assert s.clients(2) == "AA" and lives(at_b)
+    assert s.servers["A"].clients == 3
+
+
 # --- nginx ----------------------------------------------------------------------------------------
 
 

@@ -496,6 +496,7 @@ static void backend_failover(struct backend *b)
 {
 	struct lb_node *slow_start = lb_node_get(b->pool, "health_check.slow_start_ms");
 	bool backups = b->regular.count < b->servers.count, down, up;
+	struct lb_array checked = {0};
 
 	if (slow_start && backend_is_static(b))
 		lb_node_move(slow_start, NULL);
@@ -503,7 +504,14 @@ static void backend_failover(struct backend *b)
 		lb_node_word(b->pool, "backups", "first");
 	if (!lb_node_get(b->pool, "health_check"))
 		return;
-	down = lb_haproxy_common_option(&b->servers, "on-marked-down");
+	/* A server without a check is never marked down. */
+	for (size_t i = 0; i < b->servers.count; i++) {
+		const struct lb_haproxy_server *server = b->servers.at[i];
+
+		if (!lb_node_get(server->node, "check.enabled"))
+			lb_job_push(b->s->job, &checked, server);
+	}
+	down = lb_haproxy_common_option(&checked, "on-marked-down");
 	up = backups && lb_haproxy_common_option(&b->regular, "on-marked-up");
 	if (down)
 		lb_node_word(b->pool, "on_down", "reset");

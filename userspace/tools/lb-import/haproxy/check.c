@@ -60,6 +60,9 @@ static const struct lb_haproxy_server *check_follow_tracks(const struct lb_hapro
 
 		if (i && lb_haproxy_server_is_disabled(server))
 			lb_node_word(own->node, "drain", "true");
+		/* HAProxy runs no checks in a disabled backend, so the server stays up. */
+		if (i && !track && lb_haproxy_is_disabled(server->s->parent))
+			return NULL;
 		if (!track && lb_haproxy_server_option(server, "check"))
 			return server;
 		server = track ? check_find_tracked(server, track) : NULL;
@@ -67,6 +70,13 @@ static const struct lb_haproxy_server *check_follow_tracks(const struct lb_hapro
 	if (lb_haproxy_server_option(own, "track"))
 		lb_remark_routing(s, "`track` is left out: it leads to no server with `check`");
 	return NULL;
+}
+
+static const char *check_source_of(const struct lb_haproxy_server *server)
+{
+	const struct lb_haproxy_option *o = lb_haproxy_server_option(server, "source");
+
+	return o ? o->value : lb_stmt_word(lb_stmt_setting(server->s->parent, "source"), 1);
 }
 
 static void check_add_server(struct check *c, const struct lb_haproxy_server *server)
@@ -83,6 +93,9 @@ static void check_add_server(struct check *c, const struct lb_haproxy_server *se
 				  "in spite of `track`, all servers have the same kind of check, "
 				  "that of %.60s",
 				  lb_stmt_word(c->dialogue.backend, 1));
+	if (strcmp(check_source_of(checked), check_source_of(server)))
+		lb_remark_routing(server->s, "in spite of `track`, the check now comes from the "
+					     "`source` of this server");
 	t = lb_job_new(job, struct target);
 	*t = (struct target){.own = server, .checked = {.s = checked->s, .node = server->node}};
 	for (size_t i = 0; i < checked->options.count; i++)
