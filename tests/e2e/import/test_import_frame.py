@@ -52,7 +52,6 @@ LISTENERS = {
     "one address beside all": (listen("a", "bind 127.0.0.1:443,:443", "bind *:443"), [ANY4]),
     "old syntax": ("listen a 10.0.0.9:443\n server s 10.0.0.1:80\n", ["10.0.0.9:443"]),
     "zero": (listen("a", "bind 0:443"), [ANY4]),
-    "name": (listen("a", "bind lb.example:443"), ["lb.example:443"]),
     "localhost": (listen("a", "bind localhost:443"), [["127.0.0.1:443", "[::1]:443"]]),
     "nginx": (server("listen [::]:443 ipv6only=off", "listen 443 udp"), [[ANY4, ANY6], ANY4]),
     "nginx with a name": (server("listen lb:443 default_server", "server_name a"), ["lb:443"]),
@@ -100,6 +99,97 @@ SETTINGS = {
 def test_a_setting_is_carried_over(rules, case):
     text, key, value = SETTINGS[case]
     assert rules(text)[0].get(key) == value
+
+
+def named(*servers):
+    return "\n ".join(["resolvers dns\n nameserver a 10.0.0.53:53\nlisten a", "bind :80", *servers])
+
+
+NAMES = {
+    "a preference without resolvers": "server s app:80 resolve-prefer ipv4",
+    "a template without resolvers": "server-template s 3 app:80",
+    "a template of one": "server-template s 1 app:80 resolvers dns resolve-prefer ipv6",
+}
+
+
+@pytest.mark.parametrize("case", NAMES)
+def test_a_server_has_one_address_of_any_family_where_it_has_in_haproxy(rules, case):
+    assert not {"addresses", "family"} & set(rules(named(NAMES[case]))[0].get("resolve", {}))
+
+
+SENDS = "default-server send-proxy"
+VERIFIES = "bind :443 ssl crt a.pem ca-file ca.pem verify required"
+NGINX_TLS = "listen 443 ssl", "ssl_certificate a.pem", "ssl_client_certificate ca.pem"
+TRACKS = listen("a", "bind :80", "default-server track b/c") \
+    + "backend b\n server c 10.0.0.2:80 check"
+# A file, its one difference, and similar files that have none.
+DIFFERENCES = {
+    "mapped address": (
+        listen("a", "bind :::443", SENDS), "`bind`.*::ffff:.*other",
+        listen("a", "bind :::443 v6only", SENDS), listen("a", "bind :::443,:443", SENDS),
+        listen("a", "bind :::443 accept-proxy", SENDS)),
+    "mapped address in a route of dst": (
+        "frontend f\n bind :::443\n use_backend a if { dst 10.0.0.9 }\n" + listen("a", SENDS),
+        "`bind`.*::ffff:.*other"),
+    "mapped address of nginx": (
+        server("listen [::]:443 ipv6only=off", "proxy_protocol on"), "`listen`.*::ffff:.*other",
+        server("listen [::]:443", "proxy_protocol on")),
+    "TLS in the header": (
+        listen("a", "bind :443 ssl crt a.pem", SENDS + "-v2"), "`send-proxy-v2`.*other",
+        listen("a", "bind :443", SENDS + "-v2"), listen("a", "bind :443 ssl crt a.pem", SENDS),
+        listen("a", "bind :443 ssl crt a.pem", SENDS + "-v2-ssl")),
+    "name in bind": (
+        listen("a", "bind lb.example:443"), "`bind`.*security", listen("a", 'bind "${IP}:443"')),
+    "family": (
+        named("server s app:80 resolvers dns resolve-prefer ipv4"), "`resolve-prefer`.*outage",
+        named("server s app:80 resolvers dns resolve-prefer ipv6")),
+    "template": (named("server-template s 2 app:80 resolvers dns"), "`server-template`.*routing"),
+    "records": (
+        named("server-template s 2 _a._tcp.app resolvers dns"), "`server-template`.*routing",
+        named("server-template s 256 _a._tcp.app resolvers dns")),
+    "one record": (named("server s _a._tcp.app resolvers dns"), "`server`.*routing"),
+    "copies of a server": (
+        named("server-template s 3 app:80 maxconn 5"), "`server-template`.*routing"),
+    "source of a tracked check": (
+        TRACKS + " source 10.0.0.8\n", "`track`.*routing", TRACKS,
+        "defaults\n source 10.0.0.8\n" + TRACKS),
+    "lifetime": (
+        "global\n tune.ssl.lifetime 60\n" + listen("a", VERIFIES), "`tune.ssl.lifetime`.*security",
+        listen("a", VERIFIES), "global\n tune.ssl.lifetime 2h\n" + listen("a", VERIFIES)),
+    "lifetime of nginx": (
+        server(*NGINX_TLS, "ssl_verify_client on"), "`ssl_verify_client`.*security",
+        server(*NGINX_TLS), server(*NGINX_TLS, "ssl_verify_client on", "ssl_session_timeout 1d"),
+        server(*NGINX_TLS, "ssl_verify_client on", "ssl_session_tickets off")),
+}
+
+
+@pytest.mark.parametrize("case", DIFFERENCES)
+def test_a_difference_counts_only_where_it_applies(run, case):
+    text, remark, *others = DIFFERENCES[case]
+    done = run({"original": text}, IMPORTER, "original")
+    assert done.returncode == 2 and done.stderr.count("differs:") == 1, done.stderr
+    assert re.search(f"differs: .*{remark}]", done.stderr)
+    for other in others:
+        done = run({"original": other}, IMPORTER, "original")
+        assert done.returncode == 0, done.stderr
+
+
+NOTES = {
+    "stats auth": listen("a", "bind :80") + "listen b\n bind :81\n mode http\n stats auth a:sesame",
+    "bind": listen("a", "bind :443 ssl crt /home/a.pem"),
+    "server": listen("a", "bind :80", "server t 10.0.0.2:80 check check-ssl ca-file /run/user/0/a"),
+    "tcp-request": listen("a", "bind :80", "tcp-request connection reject if { src -f /tmp/a/b }"),
+    "ssl_certificate_key": server("listen 443 ssl", "ssl_certificate /tmpl/a.pem",
+                                  "ssl_certificate_key /var/tmp/a.key"),
+}
+
+
+@pytest.mark.parametrize("directive", NOTES)
+def test_a_lost_login_and_a_file_that_the_service_does_not_see_get_a_note(run, directive):
+    done = run({"original": NOTES[directive]}, IMPORTER, "original")
+    notes = re.findall(r"note: `(.*?)`.*(?:does not see|401)", done.stderr)
+    assert done.returncode == 0 and len(notes) == 1 and notes[0].startswith(directive), done.stderr
+    assert "sesame" not in done.stdout + done.stderr
 
 
 def test_two_imports_with_the_same_names_share_nothing(run):

@@ -5,6 +5,7 @@ clients to the original and to the daemon, and compares what they get.
 """
 import contextlib
 import itertools
+import re
 import shutil
 import ssl
 
@@ -73,9 +74,9 @@ def nginx(folder, listeners):
 
 
 @pytest.fixture
-def same(net, daemon, folder):
-    """same(original, ask) returns ask(address) of each listener, which both must agree on."""
-    def compare(original, ask):
+def both(net, daemon, folder):
+    """both(original, ask) returns ask(address) of each listener of both, and the tool's run."""
+    def call(original, ask):
         file, command, count = original
         addresses = [(LB_ADDR[4], PORT + i) for i in range(count)]
         process = net.start(LB, "original", [*command, file], folder)
@@ -85,8 +86,20 @@ def same(net, daemon, folder):
             theirs = [ask(address) for address in addresses]
         finally:
             process.kill()
-        with daemon({**yaml.safe_load(run(IMPORTER, file).stdout), "acceleration": "relay"}):
-            assert [ask(address) for address in addresses] == theirs
+        done = run(IMPORTER, file, check=False)
+        assert done.stdout, done.stderr
+        with daemon({**yaml.safe_load(done.stdout), "acceleration": "relay"}):
+            return theirs, [ask(address) for address in addresses], done
+    return call
+
+
+@pytest.fixture
+def same(both):
+    """same(original, ask) returns ask(address) of each listener, which both must agree on."""
+    def compare(original, ask):
+        theirs, ours, done = both(original, ask)
+        assert done.returncode == 0, done.stderr
+        assert ours == theirs
         return theirs
     return compare
 
@@ -194,8 +207,59 @@ def test_the_same_clients_are_admitted_and_resume_their_sessions(net, same, file
     assert same(nginx(files, [
         "ssl; ssl_certificate ec.pem; ssl_certificate_key ec.pem; ssl_protocols TLSv1.2;"
         "ssl_verify_client on; ssl_client_certificate ca.pem; ssl_session_tickets off;"
-        f"ssl_session_cache shared:s:1m; proxy_half_close on; proxy_pass {SERVER};"]),
-        ask) == [["refused", "resumed", "refused", "refused"]]
+        "ssl_session_cache shared:s:1m; ssl_session_timeout 2h; proxy_half_close on;"
+        f"proxy_pass {SERVER};"]), ask) == [["refused", "resumed", "refused", "refused"]]
+
+
+def differences(done):
+    return re.findall(r"differs: .* (\S+\.pem) .*\[(\w+)\]", done.stderr)
+
+
+@pytest.mark.parametrize("program", ["haproxy", "nginx"])
+@pytest.mark.parametrize("verified", ["client", "server"])
+def test_an_authority_without_its_root_is_a_difference(net, both, files, serve, ca, program,
+                                                       verified):
+    middle = Authority(files, "middle", ca)
+    pair = middle.issue("app.example", usage="clientAuth,serverAuth")
+    for name, root in ("whole.pem", ca), ("part.pem", Authority(files, "other")):
+        (files / name).write_text(middle.cert.read_text() + root.cert.read_text())
+    serve(tls.echo if verified == "client" else telling(pair, ca))
+    context = tls.client_context(ca.cert, pair)
+
+    def is_served(at):
+        with contextlib.suppress(OSError), tls.connect(net, at, context) as c:
+            c.sendall(b"x")
+            return bool(c.recv(1))
+        return False
+
+    names, own = ("whole.pem", "part.pem"), "ssl crt ec.pem"
+    if program == "haproxy":
+        original = haproxy(files, [
+            (f"{own} ca-file {name} verify required", SERVER) if verified == "client"
+            else (own, f"{SERVER} ssl ca-file {name}") for name in names])
+    else:
+        trust = {"client": "ssl_verify_client on; ssl_session_timeout 2h; ssl_client_certificate",
+                 "server": "proxy_ssl on; proxy_ssl_verify on; proxy_ssl_name app.example;"
+                           "proxy_ssl_session_reuse off; proxy_ssl_trusted_certificate"}[verified]
+        original = nginx(files, ["ssl; ssl_certificate ec.pem; ssl_certificate_key ec.pem;"
+                                 f"{trust} {name}; proxy_pass {SERVER};" for name in names])
+    theirs, ours, done = both(original, is_served)
+    assert (theirs, ours) == ([True, False], [True, True])
+    assert differences(done) == [(f"{files}/part.pem", "security")]
+
+
+def test_a_common_name_that_selects_a_certificate_only_in_haproxy_is_a_difference(net, both, files,
+                                                                                  serve, ca):
+    serve(tls.echo)
+    for name, covers in (("default", "b"), ("second", "b"), ("strict", "b"), ("covered", "*.own")):
+        pair = ca.issue(f"{covers}.example", cn="a.own.example")
+        (files / f"{name}.pem").write_text(pair.cert.read_text() + pair.key.read_text())
+    binds = ["default.pem crt ec.pem", "ec.pem crt second.pem", "strict.pem strict-sni",
+             "covered.pem strict-sni"]
+    theirs, ours, done = both(haproxy(files, [(f"ssl crt {bind}", SERVER) for bind in binds]),
+                              lambda at: (shake(net, at, "", "a.own.example") or {}).get("subject"))
+    assert (theirs, ours) == (["a.own.example"] * 4, ["a.own.example", "ec", None, "a.own.example"])
+    assert differences(done) == [(f"{files}/{name}.pem", "outage") for name in ("second", "strict")]
 
 
 # --- backends -------------------------------------------------------------------------------------

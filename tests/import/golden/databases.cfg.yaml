@@ -1,5 +1,7 @@
 # Imported from original. `man lb-import` says what differs for every file.
 # original:3: note: `log`: the access log has its own format, and covers all rules
+# original:23: note: `stats auth`: the page now answers 401 to the right password too; a monitor
+#   that logs in needs another path
 # original:23: note: `stats auth`: dashboard and metrics are at `admin.metrics` instead, by default
 #   127.0.0.1:9091
 # original:58: note: `server`: variables stay variables: set them for --check, and for the service

@@ -61,8 +61,8 @@ rules:
   - name: secure
     listen: "0.0.0.0:443"
     tls:
-      cert: /etc/ssl/a.pem
       strict_sni: true
+      cert: /etc/ssl/a.pem
       max_version: 1.2
       ciphers: system
       groups: system

@@ -4,6 +4,8 @@
 #   127.0.0.1:9091
 # original:44: note: `http-request`: dashboard and metrics are at `admin.metrics` instead, by
 #   default 127.0.0.1:9091
+# original:53: note: `stats auth`: the page now answers 401 to the right password too; a monitor
+#   that logs in needs another path
 # original:53: note: `stats auth`: dashboard and metrics are at `admin.metrics` instead, by default
 #   127.0.0.1:9091
 # original:50: note: left out, because clients do not notice it: backend pages (line 50)

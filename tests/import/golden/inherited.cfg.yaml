@@ -30,12 +30,10 @@ rules:
     max_connections: 50
     rule_queue: {max: 65535, timeout_ms: 0}
 
-  # original:22: note: `server-template`: each address becomes a backend, also beyond this number
   - name: own
     listen: "0.0.0.0:443"
     backends:
       - {addr: "app.example:443", check: {tls_name: app.example}}
-    resolve: {addresses: all}
     balance: least_connections
     sticky: {ttl_ms: 1h, max_clients: 1024}
     backend_tls: {ignore_verify: true, send_name: none, min_version: 1.0, alpn: none}

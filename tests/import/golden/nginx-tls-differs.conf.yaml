@@ -1,4 +1,4 @@
-# Imported from original, with 7 differences. `man lb-import` says what differs for every file.
+# Imported from original, with 8 differences. `man lb-import` says what differs for every file.
 # original:17: differs: `server`: the rule port-444 is left out: key: expected printable text of 1
 #   to 4095 bytes, found "" [outage]
 # original:20: differs: `ssl_certificate_key`: it must name a file [outage]
@@ -6,6 +6,8 @@
 rules:
   # original:6: differs: `ssl_protocols`: all versions from TLS 1.0 to 1.2 are now allowed
   #   [security]
+  # original:9: differs: `ssl_verify_client`: a client can now resume its session for two hours
+  #   instead of 300 s, also after its certificate has expired [security]
   # original:11: differs: `ssl_trusted_certificate`: add its authorities to the file of `client_ca`
   #   [outage]
   # original:15: differs: `proxy_pass`: the certificate must now have 10.0.0.1 among its IP

@@ -5,7 +5,6 @@
 rules:
   # original:31: note: `balance`: the hash is another one, so clients change their server once, at
   #   the move
-  # original:35: note: `server-template`: each address becomes a backend, also beyond this number
   - name: https
     listen: "0.0.0.0:443"
     client_connection_limit: 20

@@ -10,8 +10,8 @@ rules:
   - name: sites
     listen: "0.0.0.0:443"
     tls:
-      cert: /etc/ssl/private/sites/
       strict_sni: true
+      cert: /etc/ssl/private/sites/
       ciphers: "TLS_AES_128_GCM_SHA256:ECDHE+AESGCM:DHE+AESGCM"
       groups: secp384r1
       alpn: [h2, http/1.1]

@@ -7,6 +7,7 @@
 #include "config/yaml.h"
 #include "tools/lb-import/affinity.h"
 #include "tools/lb-import/braces.h"
+#include "tools/lb-import/files.h"
 #include "tools/lb-import/haproxy/haproxy.h"
 #include "tools/lb-import/includable.h"
 #include "tools/lb-import/keepalived/keepalived.h"
@@ -150,6 +151,7 @@ static enum lb_import_result import_run(struct lb_job *job, const struct lb_impo
 	lb_refusals_settle(job);
 	if (import_has_rules(job))
 		lb_verify(job);
+	lb_files_note_hidden(job);
 	if (input->without_defaults)
 		lb_includable(job);
 	job->rule = NULL;

@@ -16,6 +16,12 @@
 
 #define LB_PRINTF(format_at, first_at) __attribute__((format(printf, format_at, first_at)))
 
+/* A list of pointers that grows. Start from zeros. */
+struct lb_array {
+	void **at;
+	size_t count, capacity;
+};
+
 struct lb_job {
 	jmp_buf failed;
 	char failure[1024];
@@ -26,18 +32,13 @@ struct lb_job {
 	uint64_t steps;
 	size_t bytes_read, files_read;
 	size_t statements;
-	const char *main_file; /* nginx's relative paths start beside it */
-	glob_t found;          /* by the last glob(3) */
+	const char *main_file;       /* nginx's relative paths start beside it */
+	glob_t found;                /* by the last glob(3) */
+	struct lb_array authorities; /* what files.c knows about files of them */
 
 	struct lb_remarks *remarks;
 	struct lb_node *root; /* of the output */
 	struct lb_node *rule; /* the rule that new remarks are about, or NULL */
-};
-
-/* A list of pointers that grows. Start from zeros. */
-struct lb_array {
-	void **at;
-	size_t count, capacity;
 };
 
 _Noreturn void lb_job_fail(struct lb_job *job, const char *fmt, ...) LB_PRINTF(2, 3);

@@ -10,6 +10,7 @@
 
 #include "tools/lb-import/output.h"
 #include "tools/lb-import/remarks.h"
+#include "tools/lb-import/routes.h"
 
 #define METRICS_PORT 9091 /* the default of `admin.metrics` */
 #define LOOPBACK     "127.0.0.1|localhost"
@@ -143,12 +144,28 @@ static void listeners_move_metrics(struct lb_job *job, struct lb_array *all)
 		       METRICS_PORT, address);
 }
 
+/* The originals write the addresses of their socket into a header, unless they have read one. */
+static void listeners_check_headers(struct lb_node *rule)
+{
+	const struct lb_node *addresses = lb_node_get(rule, "listen");
+
+	if (!lb_routes_have(rule, "proxy_protocol") || lb_node_get(rule, "accept_proxy_protocol"))
+		return;
+	rule->from->job->rule = rule;
+	lb_node_each (address, addresses)
+		if (address->is_implied)
+			lb_remark_differs(address->from,
+					  "the PROXY header now names an IPv4 client as IPv4, no "
+					  "longer as ::ffff:ADDRESS");
+}
+
 void lb_listeners_settle(struct lb_job *job)
 {
+	const struct lb_node *rules = lb_node_get(job->root, "rules");
 	struct lb_array all = {0};
 
 	job->rule = NULL;
-	listeners_collect(&all, lb_node_get(job->root, "rules"));
+	listeners_collect(&all, rules);
 	listeners_collect(&all, lb_node_get(job->root, "health_ports"));
 	for (size_t i = 0; i < all.count; i++) {
 		struct listener *l = all.at[i];
@@ -159,4 +176,6 @@ void lb_listeners_settle(struct lb_job *job)
 				listeners_subtract(&all, l, all.at[j]);
 	}
 	listeners_move_metrics(job, &all);
+	lb_node_each (rule, rules)
+		listeners_check_headers(rule);
 }

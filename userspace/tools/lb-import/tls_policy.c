@@ -59,6 +59,18 @@ void lb_tls_policy_write(struct lb_node *tls, const struct lb_stmt *s,
 		lb_node_text(tls, "groups", policy->groups[0] ? policy->groups : "system");
 }
 
+/* A client that resumes a session does not show its certificate again. */
+void lb_tls_policy_check_lifetime(const struct lb_node *tls, const struct lb_stmt *s, uint64_t ms)
+{
+	bool resumes = !lb_node_get(tls, "session_tickets") || lb_node_get(tls, "session_cache");
+
+	if (resumes && ms < 2 * LB_HOUR && lb_node_get(tls, "client_ca"))
+		lb_remark_security(s,
+				   "a client can now resume its session for two hours instead of "
+				   "%llu s, also after its certificate has expired",
+				   (unsigned long long)(ms / LB_SECOND));
+}
+
 void lb_tls_policy_check_name(const struct lb_stmt *s, const char *name)
 {
 	if (!lb_shared_is_name(name))

@@ -21,6 +21,8 @@ struct lb_tls_policy {
 /* Writes <policy> into the block <tls>. <s> is the statement that has set the versions. */
 void lb_tls_policy_write(struct lb_node *tls, const struct lb_stmt *s,
 			 const struct lb_tls_policy *policy);
+/* Accounts for the lifetime <ms> that <s> gives to the sessions of the finished block <tls>. */
+void lb_tls_policy_check_lifetime(const struct lb_node *tls, const struct lb_stmt *s, uint64_t ms);
 /* Names the difference if the certificate of a backend must have <name>, and that is an address. */
 void lb_tls_policy_check_name(const struct lb_stmt *s, const char *name);
 

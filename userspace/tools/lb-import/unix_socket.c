@@ -4,10 +4,8 @@
 #include <string.h>
 
 #include "base/unix_addr.h"
+#include "tools/lb-import/files.h"
 #include "tools/lb-import/haproxy/haproxy.h"
-
-/* The service's unit has PrivateTmp= and ProtectHome=. */
-#define HIDDEN "/tmp/*|/var/tmp/*|/home/*|/root*|/run/user/*"
 
 const char *lb_unix_socket_at(const struct lb_stmt *s, const char *path)
 {
@@ -16,7 +14,7 @@ const char *lb_unix_socket_at(const struct lb_stmt *s, const char *path)
 				 "this server is left out: a unix socket needs an absolute path");
 		return NULL;
 	}
-	if (lb_word_among(path, HIDDEN))
+	if (lb_files_is_hidden(path))
 		lb_remark_outage(s,
 				 "the service does not see %.120s: move the socket to /run, or "
 				 "change the unit as backends.md says under \"Unix sockets\"",

@@ -7,6 +7,7 @@
 #include "tools/lb-import/unix_socket.h"
 
 #define RETRIES_MAX 255
+#define RECORDS_MAX 256 /* SRV records of one name that become backends */
 
 /* In `mode tcp`, HAProxy uses round robin in place of these. */
 #define HASHES_OF_HTTP "uri|url_param|hdr(*"
@@ -145,6 +146,42 @@ static void backend_check_stale_names(const struct backend *b, const struct lb_a
 	}
 }
 
+/* The servers of a `server-template` are given as COUNT or FIRST-LAST. */
+static uint64_t backend_template_size(const struct lb_stmt *s)
+{
+	struct lb_array ends = lb_word_split(s->job, lb_stmt_fixed(s, lb_stmt_word(s, 2)), "-");
+	uint64_t first = ends.count > 1 ? lb_stmt_number(s, ends.at[0]) : 1;
+	uint64_t last = lb_stmt_number(s, ends.count ? ends.at[ends.count - 1] : "");
+
+	return last > first ? last - first + 1 : 1;
+}
+
+/*
+ * Whether <server>, which has a name, stands for several addresses. Without `resolvers`, all
+ * servers of a template get the first address of their name.
+ */
+static bool backend_spreads(const struct backend *b, const struct lb_haproxy_server *server)
+{
+	const struct lb_stmt *s = server->s;
+	bool is_template = lb_stmt_is(s, "server-template");
+	bool has_records = backend_address_word(s)[0] == '_';
+	uint64_t count = is_template ? backend_template_size(s) : 1;
+
+	if (has_records && count >= RECORDS_MAX)
+		return true;
+	if (has_records || (count > 1 && lb_haproxy_server_option(server, "resolvers"))) {
+		lb_remark_routing(s,
+				  "all addresses of this name now get clients, where HAProxy takes "
+				  "at most %llu%s",
+				  (unsigned long long)count, has_records ? "" : " of one family");
+		return is_template;
+	}
+	if (count > 1 && (b->servers.count > 1 || lb_haproxy_server_option(server, "maxconn")))
+		lb_remark_routing(s, "without `resolvers`, these servers have one address. It now "
+				     "has the weight and the `maxconn` of only one of them");
+	return false;
+}
+
 static void backend_resolve(struct backend *b)
 {
 	struct lb_array named = {0};
@@ -158,13 +195,10 @@ static void backend_resolve(struct backend *b)
 		if (!server->by_name)
 			continue;
 		lb_job_push(b->s->job, &named, server);
-		*(lb_stmt_is(server->s, "server") ? &single : &templates) = true;
-		if (lb_stmt_is(server->s, "server-template"))
-			lb_remark_note(server->s,
-				       "each address becomes a backend, also beyond this number");
+		*(backend_spreads(b, server) ? &templates : &single) = true;
 	}
 	resolvers = lb_haproxy_common_option(&named, "resolvers");
-	prefer = lb_haproxy_common_option(&named, "resolve-prefer");
+	prefer = resolvers ? lb_haproxy_common_option(&named, "resolve-prefer") : NULL;
 	init = lb_haproxy_common_option(&named, "init-addr");
 	section = resolvers ? lb_stmt_named(b->s->parent, "resolvers", resolvers->value) : NULL;
 	lb_stmt_each (s, section) {
@@ -188,8 +222,13 @@ static void backend_resolve(struct backend *b)
 		lb_remark_routing(b->s, "beside a `server-template`, each `server` now stands for "
 					"all addresses of its name");
 	/* A name may have only IPv4 addresses. The first of all its addresses is IPv6 anyway. */
-	if (prefer && lb_word_among(prefer->value, templates ? "ipv4|ipv6" : "ipv4"))
+	if (prefer && lb_word_among(prefer->value, templates ? "ipv4|ipv6" : "ipv4")) {
 		lb_node_text(b->pool, "resolve.family", prefer->value);
+		lb_remark_outage(prefer->s,
+				 "`resolve-prefer` no longer falls back: a name without an %s "
+				 "address gets no clients",
+				 prefer->value);
+	}
 	if (init && strstr(init->value, "none"))
 		lb_node_word(b->pool, "resolve.required", "false");
 	if (init && strpbrk(init->value, ".:"))
@@ -488,6 +527,10 @@ static void backend_transport(struct backend *b)
 	if (header)
 		lb_node_word(b->pool, "proxy_protocol",
 			     strcmp(header->name, "send-proxy") ? "v2" : "v1");
+	if (header && b->use->ends_tls && !strcmp(header->name, "send-proxy-v2"))
+		lb_remark_differs(header->s,
+				  "the header of `send-proxy-v2` now also describes the "
+				  "client's TLS, as that of `send-proxy-v2-ssl-cn` does");
 	if (ssl)
 		lb_haproxy_server_tls(b->pool, "backend_tls", &b->servers, ssl->s);
 }

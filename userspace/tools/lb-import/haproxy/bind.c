@@ -130,6 +130,18 @@ static void bind_transparent(struct lb_node *rule, const struct lb_haproxy_bind 
 					  "lacks the address needs the sysctl ip_nonlocal_bind");
 }
 
+/* Only this host reaches the other address of localhost, which counts if a family is named. */
+static bool bind_gains_addresses(const struct lb_haproxy_bind *bind)
+{
+	const struct lb_haproxy_address *a = &bind->address;
+
+	if (!a->port[0] ||
+	    !lb_config_is_listen_name(lb_shared_address(bind->s->job, a->host, a->port)))
+		return false;
+	return lb_word_among(lb_stmt_word(bind->s, 1), "ipv4@*|ipv6@*|tcp4@*|tcp6@*") ||
+	       (strcasecmp(a->host, "localhost") && !lb_word_has_variable(a->host));
+}
+
 void lb_haproxy_bind_listen(struct lb_node *rule, const struct lb_haproxy_bind *bind)
 {
 	const struct lb_haproxy_address *a = &bind->address;
@@ -141,10 +153,11 @@ void lb_haproxy_bind_listen(struct lb_node *rule, const struct lb_haproxy_bind *
 				 bind_takes_both_families(bind->s));
 	if (lb_stmt_search(bind->s, 2, "transparent"))
 		bind_transparent(rule, bind);
-	if (lb_word_among(lb_stmt_word(bind->s, 1), "ipv4@*|ipv6@*|tcp4@*|tcp6@*") && a->port[0] &&
-	    lb_config_is_listen_name(lb_shared_address(bind->s->job, a->host, a->port)))
-		lb_remark_security(bind->s,
-				   "a host name now stands for its IPv4 and IPv6 addresses");
+	if (bind->is_implied)
+		lb_node_get(rule, "listen")->last->is_implied = true;
+	if (bind_gains_addresses(bind))
+		lb_remark_security(bind->s, "a host name now stands for all its IPv4 and IPv6 "
+					    "addresses, not only for the first one");
 }
 
 bool lb_haproxy_expects_header(const struct lb_stmt *s)

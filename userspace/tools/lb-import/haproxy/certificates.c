@@ -8,6 +8,7 @@
 
 #include "base/cleanup.h"
 #include "base/regular_file.h"
+#include "tools/lb-import/files.h"
 #include "tools/lb-import/haproxy/tls.h"
 
 #define PEM_BYTES_MAX 65536
@@ -82,6 +83,21 @@ static void crt_look_into(struct lb_node *tls, const struct lb_stmt *s, const ch
 		lb_node_text(tls, "dhparam", path);
 }
 
+/* HAProxy selects a certificate by its common name too. The default one needs no name. */
+static void crt_check_common_name(const struct lb_node *tls, const struct lb_stmt *s,
+				  const char *path, bool is_first)
+{
+	const char *name = is_first && !lb_node_get(tls, "strict_sni")
+				   ? NULL
+				   : lb_files_unused_name(s->job, path);
+
+	if (name)
+		lb_remark_outage(s,
+				 "clients that ask for %.80s no longer get %.200s unless you list "
+				 "its `names`: that is only its common name",
+				 name, path);
+}
+
 /* <names> replace those of the certificate, unless there are none. */
 static struct lb_node *crt_add_entry(struct lb_node *tls, const char *path,
 				     const struct lb_array *names)
@@ -106,6 +122,8 @@ static void crt_add_file(struct lb_node *tls, const struct lb_stmt *s, const cha
 	if (ocsp)
 		lb_node_text(to, "ocsp", ocsp);
 	crt_look_into(tls, s, path);
+	if (!names->count)
+		crt_check_common_name(tls, s, path, to == tls);
 }
 
 /* The daemon reads a folder as HAProxy does by default. Otherwise its present files are listed. */
@@ -115,19 +133,24 @@ static void crt_add_folder(struct lb_node *tls, const struct lb_stmt *s, const c
 	const struct lb_stmt *unusual = lb_haproxy_global(s, "ssl-load-extra-*");
 	struct lb_array files = lb_source_glob(
 		s, lb_job_print(s->job, "%s%s*", path, path[strlen(path) - 1] == '/' ? "" : "/"));
+	bool is_first = false;
 
 	if (unusual)
 		lb_remark_note(s, "the output has the present files of %s, not the folder", path);
 	else
-		crt_add_entry(tls, path, names);
+		is_first = crt_add_entry(tls, path, names) == tls;
 	for (size_t i = 0; i < files.count; i++) {
 		if (lb_word_among(strrchr(files.at[i], '.') ?: "", ".key|.ocsp|.issuer|.sctl") ||
 		    crt_type(s, files.at[i]) != S_IFREG)
 			continue;
-		if (unusual)
+		if (unusual) {
 			crt_add_file(tls, s, files.at[i], names);
-		else
-			crt_look_into(tls, s, files.at[i]);
+			continue;
+		}
+		crt_look_into(tls, s, files.at[i]);
+		if (!names->count)
+			crt_check_common_name(tls, s, files.at[i], is_first);
+		is_first = false;
 	}
 }
 

@@ -168,6 +168,7 @@ static void frontend_add_host(struct lb_array *split, const struct lb_haproxy_bi
 	}
 	*part = *bind;
 	part->is_part = host != bind->address.host;
+	part->is_implied = strchr(bind->address.host, ':') && !strchr(host, ':');
 	part->address.host = host;
 	part->kind = lb_job_print(job, "%s %s", host, bind->kind);
 	lb_job_push(job, split, part);

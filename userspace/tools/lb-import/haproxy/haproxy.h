@@ -81,6 +81,7 @@ void lb_haproxy_server_tls(struct lb_node *pool, const char *path, const struct 
 struct lb_haproxy_use {
 	const struct lb_stmt *frontend, *backend;
 	const char *port; /* to which the client has connected; NULL: not known */
+	bool ends_tls;
 	bool is_sni_route;
 	bool is_repeated; /* another rule or route has this backend too */
 	bool has_spare;   /* its backups are the servers that a later rule selects */
@@ -102,7 +103,8 @@ struct lb_haproxy_bind {
 	struct lb_haproxy_address address;
 	const char *kind;               /* binds of one kind can share a rule */
 	uint16_t first_port, last_port; /* 0: variables hide them */
-	bool is_part; /* one address of a socket for all, which the host need not have */
+	bool is_part;    /* one address of a socket for all, which the host need not have */
+	bool is_implied; /* such an address of IPv4, at a socket of IPv6 */
 };
 
 /* The addresses of <frontend>, as struct lb_haproxy_bind. */

@@ -203,6 +203,7 @@ static void health_follow_rule(struct request *r, const struct lb_stmt *s)
 static void health_follow_proxy(struct request *r, const struct lb_stmt *proxy)
 {
 	const struct lb_stmt *stats = lb_stmt_setting(proxy, STATS);
+	const struct lb_stmt *login = lb_stmt_setting(proxy, "stats auth");
 	const char *uri = lb_stmt_word(lb_stmt_setting(proxy, "stats uri"), 2);
 	const struct lb_stmt *const holders[] = {proxy->inherits, proxy};
 
@@ -213,9 +214,12 @@ static void health_follow_proxy(struct request *r, const struct lb_stmt *proxy)
 	if (!stats ||
 	    !health_matches(r, health_pattern_of(r->job, uri[0] ? uri : "/haproxy?stats", true)))
 		return;
+	/* Only operators have the password, and the page has lost its figures in any case. */
+	if (login && !r->ended)
+		lb_remark_note(login, "the page now answers 401 to the right password too; a "
+				      "monitor that logs in needs another path");
 	health_answer(r, stats, lb_health_constant(r->job, true),
-		      (struct lb_health_answer){lb_stmt_setting(proxy, "stats auth") ? 401 : 200,
-						LB_HEALTH_PAGE_BODY});
+		      (struct lb_health_answer){login ? 401 : 200, LB_HEALTH_PAGE_BODY});
 }
 
 static struct request health_follow(const struct lb_stmt *frontend, const char *paths,

@@ -364,6 +364,7 @@ static void routing_fill(void *context, struct lb_node *pool, const struct lb_ch
 		.frontend = t->arrival->frontend,
 		.backend = lb_haproxy_group(t->first, t->spare, c->from),
 		.port = r->port,
+		.ends_tls = lb_haproxy_ends_tls(t->arrival),
 		.is_sni_route = pool != r->guard.rule,
 		.has_spare = t->spare,
 		.is_repeated = routing_has(r->used, r->used->count, backend),

@@ -3,6 +3,7 @@
 
 #include <string.h>
 
+#include "tools/lb-import/files.h"
 #include "tools/lb-import/tls_policy.h"
 
 #define POLICY "ssl|ssl-m*|no-sslv3|no-tlsv1*|force-*|ciphers|ciphersuites|curves|"
@@ -168,7 +169,8 @@ static void bind_write_dh(struct lb_node *tls, const struct lb_array *options)
 	if (lb_node_get(tls, "dhparam"))
 		return;
 	if (file)
-		lb_node_text(tls, "dhparam", lb_haproxy_path(file, "", lb_stmt_word(file, 1)));
+		lb_node_text(tls, "dhparam", lb_haproxy_path(file, "", lb_stmt_word(file, 1)))
+			->from = file;
 	else if (bits >= 2048)
 		lb_node_word(tls, "dhparam", bits >= 4096 ? "auto" : "ffdhe2048");
 	else if (bits && strstr(tls_value(options, "ciphers"), "@SECLEVEL="))
@@ -186,12 +188,24 @@ static void bind_write_sessions(struct lb_node *tls, const struct lb_array *opti
 		lb_node_number(tls, "session_cache", size < CACHE_SIZE_MAX ? size : CACHE_SIZE_MAX);
 }
 
+/* A bare number means seconds. With 0, OpenSSL's default of two hours holds. */
+static void bind_check_lifetime(const struct lb_node *tls, const struct lb_stmt *s)
+{
+	const char *word = lb_stmt_fixed(s, lb_stmt_word(s, 1));
+	uint64_t ms = lb_haproxy_time(
+		s, word[strspn(word, "0123456789")] ? word : lb_job_print(s->job, "%ss", word));
+
+	if (ms)
+		lb_tls_policy_check_lifetime(tls, s, ms);
+}
+
 /* Returns whether clients are asked for a certificate. */
 static bool bind_write_clients(struct lb_node *tls, const struct lb_array *options)
 {
 	const struct lb_haproxy_option *verify = tls_find(options, "verify");
 	const struct lb_haproxy_option *ca = tls_find(options, "ca-file");
 	const struct lb_haproxy_option *crl = tls_find(options, "crl-file");
+	const struct lb_stmt *lifetime = lb_haproxy_global(tls->from, "tune.ssl.lifetime");
 
 	if (!verify ||
 	    !strcmp(lb_stmt_choice(verify->s, verify->value, "none|optional|required", strcmp),
@@ -199,10 +213,15 @@ static bool bind_write_clients(struct lb_node *tls, const struct lb_array *optio
 		return false;
 	/* Without a file, the rule is refused. */
 	lb_node_text(tls, "client_ca", ca ? lb_haproxy_ca_file(ca) : "");
+	/* The root may be in `ca-verify-file`, which is a difference by itself. */
+	if (ca && !tls_find(options, "ca-verify-file"))
+		lb_files_check_authorities(ca->s, lb_node_get(tls, "client_ca")->text);
 	if (crl)
 		lb_node_text(tls, "client_crl", lb_haproxy_ca_file(crl));
 	if (!strcmp(verify->value, "optional"))
 		lb_node_word(tls, "client_auth", "optional");
+	if (lifetime)
+		bind_check_lifetime(tls, lifetime);
 	return true;
 }
 
@@ -224,9 +243,9 @@ void lb_haproxy_bind_tls(struct lb_node *rule, const struct lb_stmt *s)
 	struct lb_node *tls = lb_node_map(rule, "tls");
 
 	tls->from = s;
-	lb_haproxy_certificates(tls, &options);
 	if (tls_says(&options, "strict-sni|no-strict-sni", "strict-sni"))
 		lb_node_word(tls, "strict_sni", "true");
+	lb_haproxy_certificates(tls, &options);
 	tls_write_policy(tls, &options, true);
 	if (lb_node_get(tls, "alpn"))
 		lb_node_word(tls, "other_alpn", "ignore");
@@ -253,10 +272,14 @@ static bool server_write_trust(struct lb_node *tls, const struct lb_array *optio
 		lb_node_word(tls, "ignore_verify", "true");
 		return false;
 	}
-	if (ca && strcmp(ca->value, "@system-ca"))
-		lb_node_text(tls, "ca", lb_haproxy_ca_file(ca));
+	if (ca && strcmp(ca->value, "@system-ca")) {
+		const char *path = lb_haproxy_ca_file(ca);
+
+		lb_node_text(tls, "ca", path)->from = ca->s;
+		lb_files_check_authorities(ca->s, path);
+	}
 	if (crl)
-		lb_node_text(tls, "crl", lb_haproxy_ca_file(crl));
+		lb_node_text(tls, "crl", lb_haproxy_ca_file(crl))->from = crl->s;
 	return true;
 }
 
@@ -265,9 +288,9 @@ static void server_write_identity(struct lb_node *tls, const struct lb_haproxy_o
 	const char *path = lb_haproxy_path(crt->s, "crt-base", crt->value);
 	const char *key = lb_haproxy_key_file(crt->s, path);
 
-	lb_node_text(tls, "client_cert", path);
+	lb_node_text(tls, "client_cert", path)->from = crt->s;
 	if (key)
-		lb_node_text(tls, "client_key", key);
+		lb_node_text(tls, "client_key", key)->from = crt->s;
 }
 
 /* The name in `sni str(NAME)`, or NULL. */

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/cleanup.h"
+#include "tools/lb-import/files.h"
 #include "tools/lb-import/nginx/nginx.h"
 #include "tools/lb-import/tls_policy.h"
 
@@ -107,6 +108,11 @@ static void nginx_tls_file(struct lb_node *map, const char *path, const struct l
 	}
 }
 
+static void nginx_tls_check_authorities(const struct lb_node *file)
+{
+	lb_files_check_authorities(file->from, file->text);
+}
+
 /* --- clients ---------------------------------------------------------------------------------- */
 
 static struct lb_array nginx_tls_all(const struct lb_stmt *server, const char *name)
@@ -181,6 +187,7 @@ static void nginx_tls_clients(struct lb_node *tls, const struct lb_stmt *server)
 	const struct lb_stmt *verify = lb_stmt_setting(server, "ssl_verify_client");
 	const struct lb_stmt *named = lb_stmt_setting(server, "ssl_client_certificate");
 	const struct lb_stmt *trusted = lb_stmt_setting(server, "ssl_trusted_certificate");
+	const struct lb_stmt *lifetime = lb_stmt_setting(server, "ssl_session_timeout");
 
 	if (lb_stmt_is(verify, "ssl_verify_client optional_no_ca"))
 		lb_remark_differs(verify, "clients are no longer asked for a certificate");
@@ -190,10 +197,15 @@ static void nginx_tls_clients(struct lb_node *tls, const struct lb_stmt *server)
 	lb_nginx_set_file(tls, "client_ca", named ?: trusted);
 	if (named && trusted && strcmp(lb_stmt_word(named, 1), lb_stmt_word(trusted, 1)))
 		lb_remark_outage(trusted, "add its authorities to the file of `client_ca`");
+	else
+		nginx_tls_check_authorities(lb_node_get(tls, "client_ca"));
 	lb_nginx_set_file(tls, "client_crl", lb_stmt_setting(server, "ssl_crl"));
 	if (lb_stmt_is(verify, "ssl_verify_client optional"))
 		lb_node_word(tls, "client_auth", "optional");
 	nginx_tls_depth(tls, server, "");
+	lb_tls_policy_check_lifetime(tls, lifetime ?: verify,
+				     lifetime ? lb_nginx_time(lifetime, lb_stmt_word(lifetime, 1))
+					      : 5 * LB_MINUTE);
 }
 
 void lb_nginx_tls(struct lb_node *rule, const struct lb_stmt *server)
@@ -253,6 +265,7 @@ void lb_nginx_backend_tls(struct lb_node *rule, const struct lb_stmt *server)
 		lb_node_text(tls, "ca", "");
 		lb_nginx_set_file(tls, "ca",
 				  lb_stmt_setting(server, "proxy_ssl_trusted_certificate"));
+		nginx_tls_check_authorities(lb_node_get(tls, "ca"));
 		lb_nginx_set_file(tls, "crl", lb_stmt_setting(server, "proxy_ssl_crl"));
 		nginx_tls_depth(tls, server, "proxy_");
 	} else {
