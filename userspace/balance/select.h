@@ -169,7 +169,8 @@ struct lb_backend *lb_select_take(struct lb_select *sel, const struct lb_select_
  * lb_sticky_failed() for the backend with <id>, unless the client is tied to it (sticky.h). Release
  * the failed connection first. Any thread.
  */
-void lb_select_sticky_failed(struct lb_select *sel, struct lb_sticky_client *c, uint64_t id);
+void lb_select_sticky_failed(struct lb_select *sel, struct lb_sticky_client *c, uint64_t id,
+			     bool forgets);
 /* A flow has waited for <b> in vain. While it is down, it keeps no sticky client any more. */
 void lb_select_end_doubt(struct lb_select *sel, struct lb_backend *b);
 /*

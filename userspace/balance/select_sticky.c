@@ -49,7 +49,8 @@ static bool select_sticky_is_usable(const struct lb_select *sel, struct lb_backe
 	/* A session that lives on, such as one of FTP, needs its further flows on that server. */
 	if (!b->doubted_ms && !ask->foresees)
 		b->doubted_ms = now_ms;
-	return now_ms < (b->doubted_ms ?: now_ms) + DOUBT_MS && lb_sticky_has_other_flows(c);
+	return now_ms < (b->doubted_ms ?: now_ms) + DOUBT_MS &&
+	       !__atomic_load_n(&c->failed, __ATOMIC_RELAXED) && lb_sticky_has_other_flows(c);
 }
 
 /* Whether the connection of <ask> stays with <b>, which may be full. */
@@ -121,13 +122,15 @@ bool lb_select_sticky_is_tied(const struct lb_select *sel, const struct lb_selec
 	return ask->tried_count && select_sticky_ties(sel, own);
 }
 
-void lb_select_sticky_failed(struct lb_select *sel, struct lb_sticky_client *c, uint64_t id)
+void lb_select_sticky_failed(struct lb_select *sel, struct lb_sticky_client *c, uint64_t id,
+			     bool forgets)
 {
 	select_lock(sel);
 	for (uint32_t i = 0; i < sel->pool->count; i++)
 		if (sel->pool->backends[i]->id == id &&
 		    !select_sticky_ties(sel, sel->pool->backends[i]))
-			lb_sticky_failed(c, lb_sticky_identity(c->table, sel->pool->backends[i]));
+			lb_sticky_failed(c, lb_sticky_identity(c->table, sel->pool->backends[i]),
+					 forgets);
 	select_unlock(sel);
 }
 

@@ -80,17 +80,31 @@ static struct lb_sticky_client *sticky_add(struct lb_sticky *t, const lb_mapped_
 	return c;
 }
 
-static void sticky_set_backend(struct lb_sticky *t, struct lb_sticky_client *c, uint64_t identity)
+static void sticky_unmirror(struct lb_sticky *t, struct lb_sticky_client *c)
 {
-	if (!c->listed || c->backend == identity)
-		return;
-	if (c->mirrored)
+	if (c->listed && c->mirrored)
 		lb_list_for_each (node, &t->mirrors)
 			sticky_mirror_of(node)->drop(sticky_mirror_of(node), c->item.key32);
 	c->mirrored = false;
+}
+
+/* Changes where the client's flows go, but not its proven backend. */
+static void sticky_direct(struct lb_sticky *t, struct lb_sticky_client *c, uint64_t identity)
+{
+	if (!c->listed || c->backend == identity)
+		return;
+	sticky_unmirror(t, c);
 	t->counts.clients -= c->backend != 0;
 	t->counts.clients += identity != 0;
 	__atomic_store_n(&c->backend, identity, __ATOMIC_RELAXED);
+}
+
+static void sticky_set_backend(struct lb_sticky *t, struct lb_sticky_client *c, uint64_t identity)
+{
+	sticky_direct(t, c, identity);
+	c->proven = identity;
+	c->trial = 0;
+	__atomic_store_n(&c->failed, false, __ATOMIC_RELAXED);
 }
 
 /* Takes <c> out of the hash table, and frees it unless it has flows. */
@@ -327,10 +341,16 @@ void lb_sticky_touch(struct lb_sticky *t, const struct lb_addr *addr, uint64_t n
 	pthread_mutex_unlock(&t->lock);
 }
 
+static void sticky_begin_trial(struct lb_sticky_client *c, uint64_t identity)
+{
+	sticky_direct(c->table, c, identity);
+	c->trial = identity;
+}
+
 void lb_sticky_bind(struct lb_sticky_client *c, const struct lb_backend *b)
 {
 	pthread_mutex_lock(&c->table->lock);
-	sticky_set_backend(c->table, c, lb_sticky_identity(c->table, b));
+	sticky_begin_trial(c, lb_sticky_identity(c->table, b));
 	pthread_mutex_unlock(&c->table->lock);
 }
 
@@ -342,7 +362,7 @@ bool lb_sticky_move(struct lb_sticky_client *c, uint64_t from, const struct lb_b
 	pthread_mutex_lock(&c->table->lock);
 	moves = !c->backend || c->backend == from || c->backend == to;
 	if (moves)
-		sticky_set_backend(c->table, c, to);
+		sticky_begin_trial(c, to);
 	pthread_mutex_unlock(&c->table->lock);
 	return moves;
 }
@@ -357,19 +377,44 @@ bool lb_sticky_has_other_flows(struct lb_sticky_client *c)
 	return has;
 }
 
-void lb_sticky_failed(struct lb_sticky_client *c, uint64_t identity)
+void lb_sticky_failed(struct lb_sticky_client *c, uint64_t identity, bool forgets)
 {
 	pthread_mutex_lock(&c->table->lock);
+	if (c->proven == identity) {
+		c->proven = forgets ? 0 : identity;
+		__atomic_store_n(&c->failed, true, __ATOMIC_RELAXED);
+		/* The daemon has to see the next success. */
+		sticky_unmirror(c->table, c);
+	}
 	if (c->backend == identity)
-		sticky_set_backend(c->table, c, 0);
+		sticky_direct(c->table, c, c->proven);
 	pthread_mutex_unlock(&c->table->lock);
 }
 
-void lb_sticky_return(struct lb_sticky_client *c, uint64_t identity)
+void lb_sticky_connects(struct lb_sticky_client *c)
+{
+	__atomic_fetch_add(&c->connecting, 1, __ATOMIC_RELAXED);
+}
+
+void lb_sticky_connects_end(struct lb_sticky_client *c)
 {
 	pthread_mutex_lock(&c->table->lock);
-	if (!c->backend && c->flows == 1)
+	if (!__atomic_sub_fetch(&c->connecting, 1, __ATOMIC_RELAXED) && c->proven)
+		sticky_direct(c->table, c, c->proven);
+	pthread_mutex_unlock(&c->table->lock);
+}
+
+/* A trial that has failed for one flow may still succeed for another. */
+static void sticky_prove(struct lb_sticky_client *c, uint64_t identity)
+{
+	if (c->backend == identity || c->trial == identity)
 		sticky_set_backend(c->table, c, identity);
+}
+
+void lb_sticky_prove(struct lb_sticky_client *c, const struct lb_backend *b)
+{
+	pthread_mutex_lock(&c->table->lock);
+	sticky_prove(c, lb_sticky_identity(c->table, b));
 	pthread_mutex_unlock(&c->table->lock);
 }
 
@@ -378,6 +423,7 @@ void lb_sticky_served(struct lb_sticky_client *c, const struct lb_backend *b, ui
 	struct lb_sticky *t = c->table;
 
 	pthread_mutex_lock(&t->lock);
+	sticky_prove(c, lb_sticky_identity(t, b));
 	lb_list_for_each (node, &t->mirrors) {
 		struct lb_sticky_mirror *m = sticky_mirror_of(node);
 
@@ -430,16 +476,22 @@ static bool sticky_overlaps(const struct lb_sticky *t, const struct sticky_walk 
 	return true;
 }
 
+static bool sticky_selects_backend(const struct lb_sticky_filter *which, uint64_t identity)
+{
+	for (size_t i = 0; i < which->backends_count; i++)
+		if (which->backends[i] == identity)
+			return true;
+	return !which->backends;
+}
+
 static bool sticky_is_selected(const struct lb_sticky *t, const struct sticky_walk *w,
 			       const struct lb_sticky_client *c)
 {
 	if (!c->backend || sticky_has_expired(t, c, w->now_ms) ||
 	    (w->which->clients && !sticky_overlaps(t, w, c->item.key32)))
 		return false;
-	for (size_t i = 0; i < w->which->backends_count; i++)
-		if (w->which->backends[i] == c->backend)
-			return true;
-	return !w->which->backends;
+	return sticky_selects_backend(w->which, c->backend) ||
+	       (c->proven && sticky_selects_backend(w->which, c->proven));
 }
 
 static void sticky_walk_chain(struct lb_sticky *t, struct sticky_walk *w, size_t chain)
@@ -453,10 +505,13 @@ static void sticky_walk_chain(struct lb_sticky *t, struct sticky_walk *w, size_t
 		if (w->found < w->max)
 			w->records[w->found] = sticky_record_of(t, c, w->now_ms);
 		w->found++;
-		/* Its flows still count, for the backend that the client gets next. */
-		if (w->clears && c->flows)
+		if (!w->clears)
+			continue;
+		if (!sticky_selects_backend(w->which, c->backend))
+			c->proven = 0; /* its trial goes on */
+		else if (c->flows)     /* they still count, for the backend that it gets next */
 			sticky_set_backend(t, c, 0);
-		else if (w->clears)
+		else
 			sticky_remove(t, c);
 	}
 }
@@ -511,6 +566,7 @@ bool lb_sticky_peek(struct lb_sticky *t, const struct lb_addr *addr, uint64_t no
 	if (c && !sticky_has_expired(t, c, now_ms)) {
 		ret->backend = c->backend;
 		ret->index = __atomic_load_n(&c->index, __ATOMIC_RELAXED);
+		ret->failed = c->failed;
 		ret->flows += c->flows;
 	}
 	pthread_mutex_unlock(&t->lock);

@@ -4,6 +4,9 @@
  * A client without flows is idle. It is forgotten after `ttl_ms`, or when the table is full.
  * Two first connections agree, also in two rules: see lb_sticky_move().
  *
+ * A move is on trial until the new backend has served the client. The client's other flows follow
+ * it at once. If the trial fails or is given up, the client is back at its *proven* backend.
+ *
  * A backend is named by lb_sticky_identity(), which reloads and upgrades do not change.
  *
  * This file knows no descriptor, session or clock. Any thread may call its functions. The table's
@@ -20,17 +23,21 @@
 struct lb_sticky;
 
 struct lb_sticky_client {
-	uint64_t backend; /* atomic: an identity; 0: the client has no backend */
-	uint64_t held_ms; /* atomic: when its latest flow began */
-	uint32_t index;   /* atomic: where select.c last found that backend; only a hint */
+	uint64_t backend;    /* atomic: an identity; 0: the client has no backend */
+	uint64_t held_ms;    /* atomic: when its latest flow began */
+	uint32_t index;      /* atomic: where select.c last found that backend; only a hint */
+	uint32_t connecting; /* atomic: flows between lb_sticky_connects() and its end */
+	bool failed;         /* atomic: the proven backend has failed it since it last served it */
 	/* The table's lock protects the rest. */
+	bool listed;   /* false: it only waits for the end of its flows */
+	bool mirrored; /* mirrors may have it */
 	uint32_t flows;
+	uint64_t proven; /* the identity that has served it last; or 0 */
+	uint64_t trial;  /* the identity of its latest move, which may have failed; or 0 */
 	struct lb_sticky *table;
 	struct lb_hash_item item; /* its key is an lb_mapped_ip */
 	struct lb_list node;      /* among the busy clients, or among the idle ones */
 	uint64_t idle_ms;         /* when its last flow ended */
-	bool listed;              /* false: it only waits for the end of its flows */
-	bool mirrored;            /* mirrors may have it */
 };
 
 /* Whether <config> makes all clients one. */
@@ -72,20 +79,23 @@ void lb_sticky_release(struct lb_sticky_client **c, uint64_t now_ms);
 /* A flow that has never held its client has ended. */
 void lb_sticky_touch(struct lb_sticky *t, const struct lb_addr *addr, uint64_t now_ms);
 
-/* Makes <b> the client's backend. */
+/* Makes <b> the client's backend, on trial. */
 void lb_sticky_bind(struct lb_sticky_client *c, const struct lb_backend *b);
 /* The same, unless another rule has given the client a third backend since it had <from>. */
 bool lb_sticky_move(struct lb_sticky_client *c, uint64_t from, const struct lb_backend *b);
 /* Whether the client has a flow beside that of the caller. */
 bool lb_sticky_has_other_flows(struct lb_sticky_client *c);
-/* The backend with <identity> has failed the client, which leaves it unless it has done so. */
-void lb_sticky_failed(struct lb_sticky_client *c, uint64_t identity);
 /*
- * No other backend has served the client, so it gets back the one with <identity>. Does nothing if
- * it has a backend, or a flow beside that of the caller.
+ * The backend with <identity> has failed the client. That ends its trial. The client keeps a proven
+ * backend, unless it <forgets> it.
  */
-void lb_sticky_return(struct lb_sticky_client *c, uint64_t identity);
-/* <b> has accepted a connection of the client. Tells its mirror, if <b> is still its backend. */
+void lb_sticky_failed(struct lb_sticky_client *c, uint64_t identity, bool forgets);
+/* Enclose a TCP flow's search for a backend. No trial outlasts the client's last search. */
+void lb_sticky_connects(struct lb_sticky_client *c);
+void lb_sticky_connects_end(struct lb_sticky_client *c);
+/* Makes <b> the client's proven backend, unless the client has moved on from it. */
+void lb_sticky_prove(struct lb_sticky_client *c, const struct lb_backend *b);
+/* The same for a backend that has accepted a TCP connection. Also tells the client's mirror. */
 void lb_sticky_served(struct lb_sticky_client *c, const struct lb_backend *b, uint64_t now_ms);
 
 /* --- operators -------------------------------------------------------------------------------- */
@@ -101,7 +111,7 @@ struct lb_sticky_record {
 
 struct lb_sticky_filter {
 	const struct lb_prefix *clients; /* those that overlap this prefix; NULL: all */
-	const uint64_t *backends;        /* those that have one of these identities; NULL: all */
+	const uint64_t *backends; /* those that have or may return to one of these; NULL: all */
 	size_t backends_count;
 };
 

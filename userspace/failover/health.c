@@ -374,8 +374,10 @@ static void health_prevent_failback(const struct lb_rule *rule)
 		return;
 	ask.sticky = lb_rule_hold_client(rule, &anybody, NULL);
 	b = ask.sticky ? lb_select_take(rule->select, &ask, NULL) : NULL;
-	if (b)
+	if (b) {
+		lb_sticky_prove(ask.sticky, b);
 		lb_select_release(rule->select, b);
+	}
 	lb_rule_release_client(&ask.sticky);
 }
 

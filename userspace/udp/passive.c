@@ -8,6 +8,7 @@
 
 #include <lb/flow.h>
 
+#include "balance/sticky.h"
 #include "limits/client_key.h"
 #include "udp/internal.h"
 #include "udp/target.h"
@@ -30,6 +31,8 @@ static void passive_served(struct lb_udp_entry *e, uint64_t ns)
 	if (e->served)
 		return;
 	e->served = true;
+	if (e->sticky)
+		lb_sticky_prove(e->sticky, e->backend);
 	__atomic_fetch_add(&e->backend->served_udp, 1, __ATOMIC_RELAXED);
 	/* An answer from before the last failure proves nothing. */
 	if ((lb_backend_is_only_ejected(e->backend) || lb_backend_probation(e->backend)) &&

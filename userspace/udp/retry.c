@@ -43,8 +43,6 @@ static bool retry_note(struct lb_udp_entry *e, int error)
 	lb_failed_tries_log(e->rule->config->name, e->backend, failed.failure,
 			    lb_try_udp_cause(error), 1);
 	lb_account_failed(e->udp->opts.account, e->rule, e->backend, 1);
-	if (e->sticky)
-		lb_select_sticky_failed(e->rule->select, e->sticky, e->backend->id);
 	if (e->served)
 		lb_udp_history_free(&e->history);
 	if (!e->history)
@@ -106,7 +104,7 @@ static void retry_move(struct lb_udp_entry *e, const struct lb_udp_message *m, i
 
 void lb_udp_refused(struct lb_udp_entry *e, const struct lb_udp_message *m, int error)
 {
-	bool has_try;
+	bool has_try, ends;
 
 	if (!e->rule) {
 		if (e->moved)
@@ -131,16 +129,18 @@ void lb_udp_refused(struct lb_udp_entry *e, const struct lb_udp_message *m, int 
 	lb_udp_account(e);
 	/* The rule of a flow without a listener may be removed, and must get no further flow. */
 	has_try = retry_note(e, error) && !e->socket && lb_udp_lane_hold(e);
-	if (e->served || e->rule->config->udp.per_datagram) {
-		if (has_try && m)
-			retry_in_next_flow(e, m, error);
-		else
-			lb_udp_end(e, LB_REASON_RESET_BY_BACKEND, error);
-	} else if (has_try) {
+	ends = e->served || e->rule->config->udp.per_datagram;
+	has_try = has_try && (m || !ends);
+	/* Without a retry, only the client's next flow can find another backend. */
+	if (e->sticky)
+		lb_select_sticky_failed(e->rule->select, e->sticky, e->backend->id,
+					e->rule->config->redispatch && !has_try);
+	if (!has_try)
+		lb_udp_end(e, ends ? LB_REASON_RESET_BY_BACKEND : LB_REASON_CONNECT_FAILED, error);
+	else if (ends)
+		retry_in_next_flow(e, m, error);
+	else
 		retry_move(e, m, error);
-	} else {
-		lb_udp_end(e, LB_REASON_CONNECT_FAILED, error);
-	}
 }
 
 /* --- ICMP ------------------------------------------------------------------------------------- */

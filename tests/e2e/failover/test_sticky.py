@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from lbtest.certs import Authority
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
-from lbtest.scene import A, B, C, PORT, PORTS, PROBE, Client, play
+from lbtest.scene import A, B, C, PORT, PORTS, PROBE, Client, abort, play
 from lbtest.table import Table
 
 table = Table()
@@ -100,6 +100,44 @@ def a_refusal_moves_a_client_without_retries_too(s):
     stays(s, "B")
 
 
+def fail_everywhere(s, count=1, **how):
+    """All backends refuse <count> simultaneous connections. Open ones continue."""
+    with s.net.nft(BACKEND, "chain c { type filter hook input priority 0; "
+                            "tcp flags syn reject with tcp reset; }"):
+        with ThreadPoolExecutor(count) as threads:
+            for client in threads.map(lambda n: s.connect(**how), range(count)):
+                assert client.got == "reset"
+                client.reason = "connect_failed"
+
+
+@table.row
+def a_client_whose_attempts_all_fail_keeps_its_backend(s):
+    s.start(backends=[A], balance="first", sticky=ON, timeouts={"connect_ms": 200 * PATIENCE})
+    stays(s, "A")
+    s.reload(backends=[B, C, A])
+    fail_everywhere(s)
+    stays(s, "A", keep=True)
+    s.reload(affinity_retries=1)
+    fail_everywhere(s, 4)
+    stays(s, "A")
+
+
+@table.row
+def a_client_that_leaves_before_another_backend_answers_keeps_its_own(s):
+    s.start(backends=[A, B], balance="first", sticky=ON, timeouts={"connect_ms": "1min"})
+    stays(s, "A", keep=True)
+    s.daemon.ctl("disable", A)
+    with s.net.nft(BACKEND, "chain c { type filter hook input priority 0; tcp flags syn drop; }"):
+        client = s.connect(asks=False)
+        wait_until(lambda: listed(s)[ONE]["backend"] == B, 5, "it tries B")
+        abort(client.conn)
+        client.conn.close()
+        client.got, client.reason = "reset", "reset_by_client"
+        s.line_of(client)
+    s.daemon.ctl("enable", A)
+    stays(s, "A")
+
+
 @table.row
 def a_client_stays_with_the_backend_that_was_its_last_resort(s):
     s.start(backends=[A, B], balance="first", sticky=ON,
@@ -141,6 +179,15 @@ def a_client_of_a_shared_table_moves_in_all_rules(s):
     stays(s, "C")
     assert [c["name"] for c in s.daemon.ctl("sticky")["clients"]] == ["C"]
     assert s.daemon.ctl("unstick", "second", "--backend", "C")["cleared"] == 1
+    stays(s, "A")
+
+
+@table.row
+def a_client_that_fails_in_a_rule_without_its_server_keeps_that(s):
+    start_two(s, first="A", second="CB", retries=1)
+    stays(s, "A")
+    s.reload(backends=named("BCA"))
+    fail_everywhere(s, port=SECOND)
     stays(s, "A")
 
 
@@ -316,6 +363,19 @@ def ipv6_clients_are_networks(s):
     assert not listed(s)
     stays(s, visit(s).got)
     assert list(listed(s)) == [PROBE[6]]
+
+
+@table.row
+def an_ipv6_client_returns_to_its_backend(s):
+    s.family = 6
+    a, b, c = (f"[{BACKEND_ADDR[6]}]:{port}" for port in PORTS.values())
+    s.start(backends=[a], balance="first", sticky=ON)
+    stays(s, "A")
+    s.reload(backends=[b, c, a])
+    for redispatch in True, False:
+        s.reload(redispatch=redispatch, timeouts={"connect_ms": 200 * PATIENCE})
+        fail_everywhere(s)
+        stays(s, "A", CLIENT_ADDR[6])
 
 
 test_sticky = table.test()

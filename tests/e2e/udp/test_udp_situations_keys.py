@@ -106,6 +106,27 @@ def test_a_sticky_client_keeps_its_backend_over_ports_and_flows(udp):
     assert backends() == first and d.metric("l4lb_sticky_clients") == 4
 
 
+@pytest.mark.parametrize("redispatch", [True, False])
+def test_a_sticky_client_moves_only_to_a_backend_that_serves_it(udp, redispatch):
+    udp.enter(every_icmp_error(udp.net, BACKEND))
+    keys = {"balance": "first", "sticky": {"enabled": True}, "udp": {"answers": 1}}
+    own = udp.server(0)
+    udp.start(udp.rule(back=[A], **keys))
+    assert letters(udp, 1) == "A"
+    udp.wait_ends("done", 1)
+    udp.reload(udp.rule(back=[B, A], redispatch=redispatch, **keys))
+    own.close()
+    udp.client().send()
+    udp.wait_ends("connect_failed", 1)
+    own, _ = udp.serve(2)
+    assert letters(udp, 1) == "A"
+    udp.reload(udp.rule(back=[B, A], **keys))
+    own.close()
+    assert letters(udp, 1) == "B"
+    udp.server(0)
+    assert letters(udp, 1) == "B"
+
+
 @pytest.mark.parametrize("together", [{"balance": "source_hash", "hash_by": "name"},
                                       {"sticky": {"table": "t"}, "hash_by": "name"}],
                          ids=["hash_by", "table"])

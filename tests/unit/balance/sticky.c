@@ -130,6 +130,42 @@ static void a_smaller_table_restores_the_most_recent_clients_in_order(void **sta
 	assert_int_equal(visit(4999, &two, 4997 + TTL), 1);
 }
 
+static void a_move_counts_only_when_the_new_backend_has_served(void **state)
+{
+	struct lb_sticky_client *c = hold(1, &one, 0);
+
+	lb_sticky_connects(c);
+	lb_sticky_connects(c);
+	lb_sticky_failed(c, one.identity, false);
+	assert_true(lb_sticky_move(c, one.identity, &two));
+	lb_sticky_connects_end(c);
+	assert_int_equal(c->backend, 2);
+	lb_sticky_connects_end(c);
+	assert_int_equal(c->backend, 1);
+	/* One flow fails at the new backend, and another one is served there. */
+	lb_sticky_bind(c, &two);
+	lb_sticky_failed(c, two.identity, true);
+	assert_int_equal(c->backend, 1);
+	lb_sticky_served(c, &two, 0);
+	assert_int_equal(c->backend, 2);
+	/* A late answer of the old backend changes nothing. */
+	lb_sticky_served(c, &one, 0);
+	assert_int_equal(c->backend, 2);
+}
+
+static void a_client_does_not_return_to_a_backend_that_was_cleared(void **state)
+{
+	const struct lb_sticky_filter its = {.backends = &one.identity, .backends_count = 1};
+	struct lb_sticky_client *c = hold(1, &one, 0);
+
+	lb_sticky_bind(c, &two);
+	assert_true(lb_sticky_uses(table, one.identity, 0));
+	assert_int_equal(lb_sticky_clear(table, &its, 0), 1);
+	assert_int_equal(c->backend, 2);
+	lb_sticky_failed(c, two.identity, false);
+	assert_int_equal(lb_sticky_count(table, 0).clients, 0);
+}
+
 static void note_reset(struct lb_sticky_mirror *m, const struct lb_sticky_config *config)
 {
 	told.resets++;
@@ -157,7 +193,7 @@ static void the_mirror_never_outlasts_the_table(void **state)
 	assert_int_equal(told.until_ms, 7 + TTL - LB_STICKY_MARGIN_MS);
 	lb_sticky_bind(c, &two);
 	lb_sticky_served(c, &one, 8);
-	lb_sticky_failed(c, one.identity);
+	lb_sticky_failed(c, one.identity, false);
 	assert_true(told.puts == 1 && told.drops == 1);
 	lb_sticky_served(c, &two, 9);
 	assert_int_equal(lb_sticky_clear(table, &all, 9), 1);
@@ -179,6 +215,8 @@ int main(void)
 		TEST(other_prefixes_empty_the_table_under_open_flows),
 		TEST(filters_select_by_backend_and_by_prefix),
 		TEST(a_smaller_table_restores_the_most_recent_clients_in_order),
+		TEST(a_move_counts_only_when_the_new_backend_has_served),
+		TEST(a_client_does_not_return_to_a_backend_that_was_cleared),
 		TEST(the_mirror_never_outlasts_the_table),
 	};
 

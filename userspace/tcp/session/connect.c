@@ -94,23 +94,14 @@ static void connect_note_error(struct lb_session *s, int error)
 			     error == EADDRNOTAVAIL ? NULL : strerror(error));
 }
 
-/*
- * Whether the sticky client forgets s->backend, which has failed. With `redispatch: false` it keeps
- * one that it had before this connection, as in HAProxy: while that is down, the selection moves
- * the client if another one can serve it. With `affinity_retries` it keeps it until these are used
- * up.
- */
-static bool connect_moves_sticky(const struct lb_session *s)
+/* The backend with <id> has failed the sticky client. */
+static void connect_tell_sticky(const struct lb_session *s, uint64_t id)
 {
 	const struct lb_rule_config *config = s->served_by->config;
 
-	if (!s->sticky)
-		return false;
-	/* In a shared table, the client's other flows would hold it at a backend that is down. */
-	if (config->sticky.table && connect_is_down(s) && lb_sticky_has_other_flows(s->sticky))
-		return true;
-	return (config->redispatch && !lb_plan_keeps_own(s)) ||
-	       lb_sticky_identity(s->sticky->table, s->backend) != s->plan.sticky_before;
+	/* Without a retry, only the client's next connection can find another backend. */
+	lb_select_sticky_failed(s->served_by->select, s->sticky, id,
+				config->redispatch && !config->retries);
 }
 
 /*
@@ -122,7 +113,7 @@ static void connect_backend_drop(struct lb_session *s, bool own_fault)
 	struct lb_leg *leg = &s->pair.leg[LB_LEG_BACKEND];
 	bool counts = !own_fault && !s->port_closed;
 	/* A refused name blames no backend, but the client must not stay bound to this one. */
-	bool moves_sticky = (counts || s->name_refused) && connect_moves_sticky(s);
+	bool tells_sticky = s->sticky && (counts || s->name_refused);
 	uint64_t id = s->backend->id;
 	int fd = leg->watch.fd;
 
@@ -131,9 +122,13 @@ static void connect_backend_drop(struct lb_session *s, bool own_fault)
 	/* If neither the rule nor the SNI route has a bypass, only this backend needed one. */
 	if (!s->rule->same_host && !s->served_by->same_host)
 		lb_carrier_end_bypass(&s->pair);
+	/* `affinity_retries` is only for the client's own backend. */
+	if (tells_sticky &&
+	    lb_sticky_identity(s->sticky->table, s->backend) != s->plan.sticky_before)
+		s->plan.sticky_before = 0;
 	lb_slots_release_backend(&s->slots);
-	if (moves_sticky)
-		lb_select_sticky_failed(s->served_by->select, s->sticky, id);
+	if (tells_sticky)
+		connect_tell_sticky(s, id);
 	s->nat_unanswered = false;
 	lb_tls_relay_leave(leg);
 	leg->lead_out = 0;
@@ -389,17 +384,28 @@ enum lb_step lb_connect_granted(struct lb_session *s)
 	return step == LB_STEP_NEXT ? connect_try_next(s) : step;
 }
 
+static void connect_end_search(struct lb_session *s)
+{
+	if (s->plan.searches)
+		lb_sticky_connects_end(s->sticky);
+	s->plan.searches = false;
+}
+
+void lb_connect_served(struct lb_session *s)
+{
+	if (s->sticky)
+		lb_sticky_served(s->sticky, s->backend, s->connected_ns / 1000000);
+	connect_end_search(s);
+}
+
 void lb_connect_leave(struct lb_session *s)
 {
-	/* The selection has moved the client because its backend was down, but in vain. */
-	if (s->sticky && s->plan.sticky_before && s->tries && !s->backend &&
-	    !s->served_by->config->redispatch)
-		lb_sticky_return(s->sticky, s->plan.sticky_before);
-	if (!s->waiting)
-		return;
-	s->waiting = false;
-	s->backend = lb_select_leave(s->served_by->select, &s->waiter);
-	lb_slots_release_backend(&s->slots);
+	if (s->waiting) {
+		s->waiting = false;
+		s->backend = lb_select_leave(s->served_by->select, &s->waiter);
+		lb_slots_release_backend(&s->slots);
+	}
+	connect_end_search(s);
 }
 
 /* Takes over the tries that have failed on the path `nat`. */
@@ -412,8 +418,8 @@ static void connect_note_nat_tries(struct lb_session *s, struct lb_nat *nat,
 	for (uint32_t i = 0; i < failed->count; i++)
 		(void)lb_plan_note_try(&s->plan, lb_nat_backend(nat, failed->backend[i])->id);
 	s->tries = failed->count;
-	if (s->sticky && s->served_by->config->redispatch && !lb_plan_keeps_own(s))
-		lb_select_sticky_failed(s->served_by->select, s->sticky, s->plan.last_tried);
+	if (s->sticky)
+		connect_tell_sticky(s, s->plan.last_tried);
 	s->try_ns = lb_loop_now_ns(s->env->carrier.loop);
 	s->reason = LB_REASON_CONNECT_FAILED;
 	lb_nat_record_tries(nat, failed, &s->failed_tries);
@@ -464,6 +470,9 @@ enum lb_step lb_connect_enter(struct lb_session *s)
 	s->reason = LB_REASON_NO_BACKEND;
 	lb_connect_source_enter(s);
 	lb_slots_hold_sticky(&s->slots, &s->client, NULL);
+	if (s->sticky && !s->plan.searches)
+		lb_sticky_connects(s->sticky);
+	s->plan.searches = s->sticky;
 	if (s->sticky && !s->tries)
 		s->plan.sticky_before = __atomic_load_n(&s->sticky->backend, __ATOMIC_RELAXED);
 	/* A session that a limit has refused may enter a second time: see recheck.h. */
@@ -530,8 +539,6 @@ enum lb_step lb_connect_event(struct lb_session *s, unsigned int leg, uint32_t e
 		lb_nat_lease_earn(s->env->limits->nat, s->backend,
 				  s->pair.leg[LB_LEG_CLIENT].watch.fd, backend->watch.fd,
 				  s->try_ns);
-	if (s->sticky)
-		lb_sticky_served(s->sticky, s->backend, s->connected_ns / 1000000);
 	if (s->nat_unanswered)
 		__atomic_fetch_add(&lb_nat_terms(s->env->limits->nat)->missed, 1, __ATOMIC_RELAXED);
 	/* The backend may have sent data, or closed, right after the TCP handshake. */

@@ -12,7 +12,9 @@ enum lb_step lb_connect_timeout(struct lb_session *s);
 enum lb_step lb_connect_retry(struct lb_session *s);
 /* The session's wait in the queue is over: connects it if it was given a backend, or closes it. */
 enum lb_step lb_connect_granted(struct lb_session *s);
-/* The session ends: takes it out of the queue, and undoes a sticky client's move that failed. */
+/* The backend has accepted the session, also its TLS. A sticky client stays there. */
+void lb_connect_served(struct lb_session *s);
+/* The session ends: takes it out of the queue, and gives up a sticky client's move. */
 void lb_connect_leave(struct lb_session *s);
 
 #endif

@@ -288,13 +288,11 @@ static struct lb_plan_step plan_retry_same(struct lb_session *s)
 	/* A try that has timed out has taken long enough. */
 	if (has_failed && s->reason != LB_REASON_CONNECT_TIMEOUT)
 		return plan_pause(plan_pause_ms(s));
-	/* The client has lost its backend, so this try must not keep it with one that fails. */
-	if (s->sticky && !__atomic_load_n(&s->sticky->backend, __ATOMIC_RELAXED))
-		s->plan.sticky_before = 0;
 	return plan_take(s, plan_ask_for_same(s));
 }
 
-bool lb_plan_keeps_own(const struct lb_session *s)
+/* Whether `affinity_retries` gives <s> another try at the backend that has just failed it. */
+static bool plan_keeps_own(const struct lb_session *s)
 {
 	const struct lb_rule_config *config = s->served_by->config;
 
@@ -306,7 +304,7 @@ bool lb_plan_keeps_own(const struct lb_session *s)
 /* Retries the client's own backend. LB_PLAN_REFUSE: the client goes on to the others. */
 static struct lb_plan_step plan_retry_own(struct lb_session *s)
 {
-	struct lb_plan_step step = lb_plan_keeps_own(s) ? plan_retry_same(s) : plan_refusal;
+	struct lb_plan_step step = plan_keeps_own(s) ? plan_retry_same(s) : plan_refusal;
 
 	/* It waits for a full backend like a new client, so it moves on if that one goes down. */
 	if (step.action == LB_PLAN_QUEUE)

@@ -38,7 +38,7 @@ struct lb_plan {
 	struct lb_tried tried;   /* backends that are not tried again before the next round */
 	uint64_t last_tried;     /* the id of the backend of the last try */
 	uint64_t pause_until_ms; /* when the pause ends that is spent on ejected backends; or 0 */
-	uint64_t sticky_before;  /* lb_sticky_client.backend when the session came; or 0 */
+	uint64_t sticky_before;  /* the client's backend when it came; 0: none, or it has left */
 	uint32_t uncounted;      /* tries at ejected backends, which `retries` does not count */
 	uint32_t ejected_in_row; /* those of the present pause, or of the last resort */
 	enum lb_reason reason;   /* the session's reason before those tries */
@@ -46,6 +46,7 @@ struct lb_plan {
 	bool met_full;     /* a backend that the client has not tried was full */
 	bool insists;      /* it accepts backends that it would avoid: lb_select_ask.insists */
 	bool has_left_own; /* `affinity_retries` applies no longer */
+	bool searches;     /* lb_sticky_connects() counts the session */
 	bool probes;       /* the last try went to a backend on probation */
 };
 
@@ -61,8 +62,6 @@ struct lb_plan_step {
  * LB_PLAN_REFUSE it is the reason of the refusal. For <selected> see lb_select_ask.
  */
 struct lb_plan_step lb_plan_next(struct lb_session *s, uint64_t selected);
-/* Whether `affinity_retries` gives <s> another try at the backend that has just failed it. */
-bool lb_plan_keeps_own(const struct lb_session *s);
 /* Notes a try at the backend with <id>. Returns 0 or -ENOMEM. */
 int lb_plan_note_try(struct lb_plan *p, uint64_t id);
 /*

@@ -316,6 +316,7 @@ static enum lb_step session_carry_enter(struct lb_session *s)
 	/* Counted only now: a client that no backend serves says nothing about the path. */
 	lb_count(&lb_session_counters(s)->nat_whys[s->nat_why], 1);
 	lb_causes_connected(s->backend, s->connected_ns);
+	lb_connect_served(s);
 	s->carrying = true;
 	session_arm_carry_timer(s, s->connected_ns);
 	lb_user_timeout_begin(s);
