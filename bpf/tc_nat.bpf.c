@@ -439,7 +439,7 @@ static __always_inline int nat_begin(struct __sk_buff *skb, struct nat_scratch *
 	}
 	__sync_fetch_and_add(&b->begun, 1);
 	nat_count(LB_NAT_COUNT_BEGUN);
-	if (of->silent_ms < LB_NAT_REPEAT_MS)
+	if (of->silent_ms < LB_NAT_REPORTED_MS)
 		nat_publish(s, entry, LB_NAT_END_OPENING, BPF_RB_NO_WAKEUP);
 	nat_note_question(nat_question_of(c, g, s->backend), now);
 	graft_mind_transparent(skb, g, false);

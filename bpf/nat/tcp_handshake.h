@@ -57,44 +57,21 @@ static __always_inline void nat_abandon(struct nat_scratch *r, struct lb_graft *
 	r->locked = false;
 }
 
-/*
- * The timeout of the rule is shorter than the pause before a second SYN, and has passed: the next
- * backend gets the SYN. When the last one has not answered either, something may drop packets that
- * are forwarded: the daemon's own may still arrive. True: the SYN is for the listener.
- */
-static __always_inline bool nat_time_out(struct __sk_buff *skb, struct nat_scratch *r,
-					 struct lb_graft *g, struct lb_nat_side *s, __u64 now)
-{
-	int moved = nat_move(skb, r, g, s, now, LB_NAT_SILENT);
-
-	if (moved == NAT_STAYS) {
-		nat_leave_packet(&r->p, s->rule, LB_NAT_COUNT_UP_SILENT, NAT_NO_BACKEND,
-				 NAT_NO_ENTRY);
-		return true;
-	}
-	nat_count(LB_NAT_COUNT_SILENT);
-	if (moved == NAT_MOVED)
-		return false;
-	nat_note_failure(s, LB_NAT_SILENT);
-	nat_leave_packet(&r->p, s->rule, LB_NAT_COUNT_UP_RETRY, NAT_NO_BACKEND, r->p.entry);
-	return true;
-}
-
 /* For how long repeated SYNs go to the same backend. */
 static __always_inline __u32 nat_patience_ms(const struct lb_nat_rule *rule)
 {
-	if (rule->silent_ms < LB_NAT_REPEAT_MS)
-		return rule->silent_ms;
 	/* The second repetition may come after three seconds, when a shorter timeout is over. */
-	return (rule->silent_ms < 3000 ? 1 : 2) * LB_NAT_REPEAT_MS;
+	__u32 ms = (rule->silent_ms < 3000 ? 1 : 2) * LB_NAT_REPEAT_MS;
+	__u32 most = lb_nat_takeover_ms(rule->silent_ms);
+
+	return ms < most ? ms : most;
 }
 
 /*
  * The client repeats a SYN that the backend has not answered: see TIMEOUTS in lb/nat.h. True: the
  * SYN is for the listener.
  */
-static __always_inline bool nat_is_silent(struct __sk_buff *skb, struct nat_scratch *r,
-					  struct lb_graft *g, struct lb_nat_side *s, __u64 now)
+static __always_inline bool nat_is_silent(struct nat_scratch *r, struct lb_nat_side *s, __u64 now)
 {
 	const struct lb_nat_rule *rule = nat_rule_of(s->rule);
 	__s64 waited_ms = (__s64)(now - s->sent_ns) > 0 ? (now - s->sent_ns) / 1000000 : 0;
@@ -103,10 +80,7 @@ static __always_inline bool nat_is_silent(struct __sk_buff *skb, struct nat_scra
 		return false;
 	if (waited_ms < nat_patience_ms(rule))
 		return false;
-	/* Only the daemon can tell a silent backend from one whose answers take another route. */
-	if (rule->silent_ms < LB_NAT_REPEAT_MS && !(g->leg[1].flags & LB_GRAFT_TRANSPARENT) &&
-	    !(rule->flags & LB_NAT_RULE_ONE_BACKEND) && !nat_is_portless(s))
-		return nat_time_out(skb, r, g, s, now);
+	nat_count(LB_NAT_COUNT_SILENT);
 	nat_leave_packet(&r->p, s->rule, LB_NAT_COUNT_UP_SILENT, s->backend, r->p.entry);
 	return true;
 }
@@ -176,7 +150,7 @@ static __always_inline int nat_on_client(struct __sk_buff *skb, struct nat_scrat
 	/* The first SYN had no data. These bytes would lie where a PROXY header belongs. */
 	if (r->p.payload)
 		return TC_ACT_SHOT;
-	if (opening && nat_is_silent(skb, r, g, s, now)) {
+	if (opening && nat_is_silent(r, s, now)) {
 		nat_abandon(r, g, s);
 		return TC_ACT_UNSPEC;
 	}

@@ -10,7 +10,7 @@
 
 #define TCP_TIME_WAIT 6 /* include/net/tcp_states.h */
 
-/* When and where a SYN-ACK came untranslated for a socket of this host. */
+/* When and where a SYN-ACK came: untranslated for a socket of this host, or for none. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 8192);
@@ -92,8 +92,8 @@ nat_refuses_silently(struct __sk_buff *skb, const struct lb_graft_leg *leg, unio
 
 /*
  * Notes a SYN-ACK that arrives exactly as a socket of this host expects it. So nothing between that
- * socket and this interface translates addresses, ports or numbers. Not static: the verifier checks
- * it once.
+ * socket and this interface translates addresses, ports or numbers. One that finds no socket may be
+ * a late answer: see TIMEOUTS in lb/nat.h. Not static: the verifier checks it once.
  */
 __noinline int nat_note_socket_answer(struct __sk_buff *skb, const struct packet *p)
 {
@@ -101,19 +101,22 @@ __noinline int nat_note_socket_answer(struct __sk_buff *skb, const struct packet
 	struct lb_nat_answer answer = {.ifindex = skb->ifindex == LB_LOOPBACK ? 0 : skb->ifindex};
 	struct position at;
 
-	if (!p || !graft_find_socket(skb, p, &at) || bpf_ntohl(p->f.th.ack_seq) != at.snd_una + 1)
+	if (!p)
 		return 0;
-	if (graft_may_be_cut(p))
-		return 0;
-	if (p->ipv6) {
-		__builtin_memcpy(key.saddr, &p->f.ip6.saddr, sizeof(key.saddr));
-		__builtin_memcpy(key.daddr, &p->f.ip6.daddr, sizeof(key.daddr));
-	} else {
-		key.saddr[0] = p->f.ip4.saddr;
-		key.daddr[0] = p->f.ip4.daddr;
+	if (graft_find_socket(skb, p, &at)) {
+		if (bpf_ntohl(p->f.th.ack_seq) != at.snd_una + 1 || graft_may_be_cut(p))
+			return 0;
+		if (p->ipv6)
+			__builtin_memcpy(key.daddr, &p->f.ip6.daddr, sizeof(key.daddr));
+		else
+			key.daddr[0] = p->f.ip4.daddr;
+		key.dport = p->f.th.dest;
 	}
+	if (p->ipv6)
+		__builtin_memcpy(key.saddr, &p->f.ip6.saddr, sizeof(key.saddr));
+	else
+		key.saddr[0] = p->f.ip4.saddr;
 	key.sport = p->f.th.source;
-	key.dport = p->f.th.dest;
 	answer.ns = bpf_ktime_get_ns();
 	bpf_map_update_elem(&lb_nat_answers, &key, &answer, BPF_ANY);
 	return 0;

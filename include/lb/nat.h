@@ -48,11 +48,13 @@
  * a socket into the client's connection, and serves it like an accepted one. The client repeats its
  * bytes, because none has been acknowledged.
  *
- * TIMEOUTS. Only a packet makes the program run, so it notices a silent backend when the client
- * repeats its SYN. The first repetition goes to the same backend. A later one goes to the listener,
- * and the daemon's socket tries that backend for the rest of the time. For a rule whose timeout
- * ends before the first repetition, the program reports each new flow (LB_NAT_END_OPENING). The
- * daemon then repeats the SYN in time, by tc_nat_remind, and it goes to the next backend.
+ * TIMEOUTS. The program never blames a silent backend, because the path may be at fault (DOUBT).
+ * Instead the daemon's socket takes the try over, and has the rest of its time. Only a packet makes
+ * the program run, so it hands over at a repeated SYN: the client's first or second repetition, or
+ * one of tc_nat_remind. The daemon sends that at lb_nat_takeover_ms(). Its sweep finds the waiting
+ * flows; where that takes too long, the program reports each new flow (LB_NAT_END_OPENING). A slow
+ * backend may answer the program's SYN after the takeover. lb_nat_answers tells the daemon so, and
+ * the socket then gets the whole timeout.
  *
  * HEADER. A rule may want a PROXY header. When the client completes the handshake, its sequence
  * numbers move up by the header's length, and its ACK becomes the header. From then on the header
@@ -102,6 +104,18 @@
 #define LB_NAT_RING_BYTES (2048u * 1024u)
 /* A client repeats its SYN after a second (RFC 6298, 2.1). This leaves a margin for jitter. */
 #define LB_NAT_REPEAT_MS 900u
+/* With a shorter timeout, the takeover is due before the daemon's sweep has found the flow. */
+#define LB_NAT_REPORTED_MS 1500u
+/* Enough for a round trip between continents. */
+#define LB_NAT_FAR_MS 300u
+
+/* After how long the daemon's socket takes over a try that may last <timeout_ms>: see TIMEOUTS. */
+static inline __u32 lb_nat_takeover_ms(__u32 timeout_ms)
+{
+	if (timeout_ms < 2 * LB_NAT_FAR_MS)
+		return timeout_ms / 2;
+	return timeout_ms - (timeout_ms < 4 * LB_NAT_FAR_MS ? LB_NAT_FAR_MS : timeout_ms / 4);
+}
 
 enum lb_nat_program {
 	LB_NAT_OPEN,   /* tc_nat_open: a SYN or SYN-ACK that belongs to no flow */

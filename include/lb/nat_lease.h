@@ -74,7 +74,7 @@ struct lb_nat_terms {
 	__u64 plain[65536 / 64]; /* a bit for each port */
 };
 
-/* The addresses of a SYN-ACK that came for a socket. */
+/* The addresses of a SYN-ACK. If it has found no socket, <daddr> and <dport> are zero. */
 struct lb_nat_answer_key {
 	lb_ip saddr, daddr;
 	lb_port sport, dport;

@@ -59,6 +59,7 @@ enum lb_nat_method {
 /* Slots that source_hash looks at for one client. After them, only the daemon can select. */
 #define LB_NAT_HASH_ATTEMPTS 5u
 
+/* Earlier versions may have left 1 << 7 set. */
 enum lb_nat_rule_flag {
 	/* It has access lists, in lb_acl_v4 and lb_acl_v6 (lb/admit.h). */
 	LB_NAT_RULE_LISTS = 1 << 1,
@@ -67,7 +68,6 @@ enum lb_nat_rule_flag {
 	/* A cluster shares its rates (lb/quota.h). They are those of all nodes together. */
 	LB_NAT_RULE_SHARED_RATES = 1 << 4,
 	LB_NAT_RULE_SHARED_SLOTS = 1 << 6, /* a cluster shares its limits of connections */
-	LB_NAT_RULE_ONE_BACKEND = 1 << 7,  /* `redispatch: false`: see RETRIES in lb/nat.h */
 };
 
 struct lb_nat_rule {
@@ -126,7 +126,7 @@ struct lb_nat_source {
 /* How a try to connect to a backend has failed. */
 enum lb_nat_failure {
 	LB_NAT_REFUSED,
-	LB_NAT_SILENT,
+	LB_NAT_SILENT, /* only programs of earlier versions count it */
 	LB_NAT_UNREACHABLE,
 	LB_NAT_STALE, /* an old connection on our port has answered */
 	LB_NAT_FAILURE_MAX_

@@ -318,55 +318,53 @@ static void one_lost_syn_is_repeated_and_then_the_daemon_goes_on(void **state)
 	assert_true(!SUM(failed[LB_NAT_SILENT]) && !SUM(flows) && pairs_free() == PAIRS);
 }
 
-static void after_a_short_timeout_the_syn_goes_to_the_next_backend(void **state)
+/* Packets that are forwarded may be lost, while those of the daemon arrive. */
+static void the_daemon_takes_a_try_over_before_its_time_is_up(void **state)
 {
-	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
+	/* The timeout, and when a repeated SYN first goes to the listener. */
+	static const uint32_t ms[][2] = {{200, 100}, {1000, 700}, {1500, 900}, {3000, 1800}};
+
+	for (uint32_t i = 0; i < 2 * sizeof(ms) / sizeof(ms[0]); i++) {
+		bool ipv6 = i % 2;
 		struct segment s = syn_of(ipv6, 40000), first, again;
-		struct end to = backend(ipv6, 1);
+		struct lb_addr from = addr_of(ipv6, &s.from);
+		struct lb_nat_handed handed;
 
 		nat_begin_test(ipv6);
-		lb_nat_rule(nat, RULE)->silent_ms = LB_NAT_REPEAT_MS - 1;
+		lb_nat_rule(nat, RULE)->silent_ms = ms[i / 2][0];
 		first = forward(&s);
 		/* Too early: the same SYN once more. */
 		again = forward(&s);
 		assert_memory_equal(&again, &first, sizeof(again));
-		age(SECOND);
-		again = forward(&s);
-		assert_memory_equal(&again.to, &to, sizeof(to));
-		assert_int_equal(lb_nat_backend(nat, 0)->failed[LB_NAT_SILENT], 1);
-		assert_int_equal(SUM(flows), 1);
-		assert_int_equal(SUM(half), 1);
-		/* The first backend answers too late: the kernel resets it. */
-		first = accept_of(&first);
-		assert_int_equal(send_segment(&first).code, TC_ACT_UNSPEC);
-		again = accept_of(&again);
-		forward(&again);
-	}
-}
-
-/* Packets that are forwarded may be lost, while those of the daemon arrive. */
-static void a_syn_that_no_backend_answers_goes_to_the_listener(void **state)
-{
-	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
-		struct segment s = syn_of(ipv6, 40000), first;
-
-		nat_begin_test(ipv6);
-		lb_nat_rule(nat, RULE)->silent_ms = LB_NAT_REPEAT_MS - 1;
-		first = forward(&s);
-		for (uint32_t i = 1; i < BACKENDS; i++) {
-			age(SECOND);
-			forward(&s);
-		}
-		age(SECOND);
+		age(ms[i / 2][1] * (SECOND / 1000));
 		assert_int_equal(send_segment(&s).code, TC_ACT_UNSPEC);
-		assert_int_equal(SUM(flows), 0);
-		assert_int_equal(SUM(half), 0);
+		assert_true(lb_nat_take_handed(nat, RULE, &from, 0, &handed));
+		assert_true(handed.backend == 0 && !handed.failed.count);
+		assert_true(!SUM(failed[LB_NAT_SILENT]) && !SUM(flows) && !SUM(half));
 		assert_int_equal(pairs_free(), PAIRS);
 		assert_int_equal(records_since(), 0);
 		/* The listener's answer may be on its way, so the next one goes there too. */
 		assert_int_equal(send_segment(&s).code, TC_ACT_UNSPEC);
+	}
+}
+
+static void the_daemon_hears_of_an_answer_that_comes_after_the_takeover(void **state)
+{
+	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
+		struct segment s = syn_of(ipv6, 40000), first;
+		struct lb_addr to;
+		uint64_t before;
+
+		nat_begin_test(ipv6);
+		first = forward(&s);
+		to = addr_of(ipv6, &first.to);
+		age(2 * SECOND);
+		assert_int_equal(send_segment(&s).code, TC_ACT_UNSPEC);
+		before = lb_clock_ns();
+		assert_true(lb_nat_late_answer_ns(nat, &to) < before);
 		first = accept_of(&first);
 		assert_int_equal(send_segment(&first).code, TC_ACT_UNSPEC);
+		assert_true(lb_nat_late_answer_ns(nat, &to) >= before);
 	}
 }
 
@@ -838,8 +836,8 @@ int main(void)
 		cmocka_unit_test(another_port_to_the_same_backend_is_no_further_try),
 		cmocka_unit_test(a_backend_that_cannot_be_reached_is_skipped_at_once),
 		cmocka_unit_test(one_lost_syn_is_repeated_and_then_the_daemon_goes_on),
-		cmocka_unit_test(after_a_short_timeout_the_syn_goes_to_the_next_backend),
-		cmocka_unit_test(a_syn_that_no_backend_answers_goes_to_the_listener),
+		cmocka_unit_test(the_daemon_takes_a_try_over_before_its_time_is_up),
+		cmocka_unit_test(the_daemon_hears_of_an_answer_that_comes_after_the_takeover),
 		cmocka_unit_test(while_no_backend_answers_one_syn_a_second_tries_the_path),
 		cmocka_unit_test(a_lost_answer_is_repeated),
 		cmocka_unit_test(a_client_that_gives_up_leaves_nothing),

@@ -844,13 +844,10 @@ static void check_records(uint32_t port)
 static void check_backend(uint32_t i)
 {
 	const struct lb_nat_backend *b = lb_nat_backend(nat, i);
-	/* With so short a timeout, one lost SYN is a failure for a socket too. */
-	bool one_syn = lb_nat_rule(nat, RULE)->silent_ms < LB_NAT_REPEAT_MS;
 
 	require(LAW_COUNTS, !b->flows && !b->half);
 	for (uint32_t how = 0; how < LB_NAT_FAILURE_MAX_; how++)
-		require(LAW_BLAME,
-			b->failed[how] <= h.failures[i][how] || (how == LB_NAT_SILENT && one_syn));
+		require(LAW_BLAME, b->failed[how] <= h.failures[i][how]);
 }
 
 /* Empties the queue of free pairs. */

@@ -410,7 +410,7 @@ def no_client_of_nat_gets_an_answer(lab):
         to = lab.start(acceleration="nat")
         for _ in range(3):
             to.open().ping()
-            time.sleep(0.6)  # with connect_ms a second: only one client a second tries the path
+            time.sleep(1)  # only one client a second tries the path
         assert_nat_is_closed(lab)
         begin = time.monotonic()
         to.open().ping()

@@ -21,6 +21,8 @@ from lbtest.process import PATIENCE, wait_until
 from lbtest.talk import Talk
 
 HOLE = f"chain c {{ type filter hook input priority 0; tcp dport {BACK} drop; }}"
+# The daemon's own packets arrive with a hop limit of 64.
+FILTER = "chain c { type filter hook input priority 0; ip ttl 63 drop; ip6 hoplimit 63 drop; }"
 # A client repeats its SYN after a second. Whatever takes less has not waited for that.
 BEFORE_SECOND_SYN = 0.95 * PATIENCE
 
@@ -142,8 +144,8 @@ def test_the_next_backend_gets_a_good_checksum_after_a_local_one_has_refused(net
 @pytest.mark.parametrize("side", [CLIENT, LB], ids=["remote", "local"])
 @pytest.mark.parametrize("backup", [False, True], ids=["next", "backup"])
 @pytest.mark.parametrize("family", [4, 6])
-def test_a_silent_backend_costs_a_client_no_more_than_its_timeout(net, begin, serve, path, family,
-                                                                  backup, side):
+def test_a_silent_backend_costs_a_client_no_more_than_its_timeout(net, begin, serve, family, backup,
+                                                                  side):
     host = BACKEND_ADDR[family]
     serve(1, host=host)
     d = begin([endpoint(host, BACK), {"addr": endpoint(host, BACK + 1), "backup": backup}],
@@ -154,21 +156,75 @@ def test_a_silent_backend_costs_a_client_no_more_than_its_timeout(net, begin, se
     assert answer.who == "1"
     line, = d.wait_flows(1)
     assert (line["tries"], line["failed"]) == ("2", f"{endpoint(host, BACK)}:timeout")
-    assert line["carrier"] == ("relay" if backup else path)
+    assert line["carrier"] == "relay"
 
 
-@pytest.mark.parametrize("age", [0, 2.2], ids=["short", "long"])
-def test_both_logs_name_each_backend_that_failed_and_why(net, begin, serve, path, age):
+@pytest.mark.parametrize("count, retries", [(2, 1), (2, 2), (3, 1)])
+def test_a_client_of_silent_backends_has_exactly_its_retries(net, begin, count, retries):
+    d = begin([addr(i) for i in range(count)], retries=retries, timeouts={"connect_ms": 200})
+    with net.nft(BACKEND, HOLE.replace(str(BACK), f"{BACK}-{BACK + 2}")):
+        assert names(ask(net)) == ["ConnectionResetError"]
+    line, = d.wait_flows(1)
+    assert (line["reason"], int(line["tries"])) == ("connect_timeout", retries + 1)
+    assert d.metric("l4lb_backend_connect_failures_total") == retries + 1
+
+
+@pytest.mark.parametrize("ms", [1000, 1500])
+def test_a_client_leaves_a_silent_backend_without_repeating_its_syn(net, begin, serve, ms):
+    serve(1)
+    d = begin([addr(0), addr(1)], timeouts={"connect_ms": ms})
+    one_syn = (f"chain c {{ type filter hook output priority 0; tcp dport {LISTEN} "
+               "tcp flags syn limit rate over 1/hour burst 1 packets drop; }")
+    with net.nft(BACKEND, HOLE), net.nft(CLIENT, one_syn):
+        answer, = ask(net)
+        assert answer.who == "1" and time.monotonic() - answer.begin > ms / 1000 - 0.01
+    line, = d.wait_flows(1)
+    assert (line["tries"], line["failed"]) == ("2", f"{addr(0)}:timeout")
+
+
+@pytest.mark.parametrize("family", [4, 6])
+def test_a_backend_that_gets_no_forwarded_packets_serves_the_first_try(net, begin, serve, family):
+    host = BACKEND_ADDR[family]
+    serve(0, host=host)
+    serve(1, host=host)
+    d = begin([endpoint(host, BACK), endpoint(host, BACK + 1)], LB_ADDR[family],
+              timeouts={"connect_ms": 600})
+    with net.nft(BACKEND, FILTER):
+        assert names(ask(net, 1, ["::" if family == 6 else ""], (LB_ADDR[family], LISTEN))) == ["0"]
+    assert d.wait_flows(1)[0]["tries"] == "1"
+    assert not d.metric("l4lb_backend_connect_failures_total")
+
+
+@pytest.mark.parametrize("family", [4, 6])
+def test_a_backend_may_take_most_of_the_timeout_for_each_answer(net, begin, serve, family):
+    """The first SYN-ACK of each connection is lost, so the backend needs a second."""
+    host = BACKEND_ADDR[family]
+    serve(0, host=host)
+    d = begin([endpoint(host, BACK)], LB_ADDR[family], retries=0, timeouts={"connect_ms": 1270})
+    slow = ("set seen { type inet_service; flags dynamic; }; "
+            f"chain c {{ type filter hook output priority 0; tcp sport {BACK} "
+            "tcp dport != @seen add @seen { tcp dport } drop; }")
+    with net.nft(BACKEND, slow):
+        assert names(ask(net, 1, ["::" if family == 6 else ""], (LB_ADDR[family], LISTEN))) == ["0"]
+    assert not d.metric("l4lb_backend_connect_failures_total")
+
+
+@pytest.mark.parametrize("age, silent", [(0, False), (2.2, False), (0, True)],
+                         ids=["short", "long", "silent"])
+def test_both_logs_name_each_backend_that_failed_and_why(net, begin, serve, path, age, silent):
     serve(3)
-    d = begin([addr(i) for i in range(4)], retries=3, timeouts={"connect_ms": 300})
-    rules = (f"chain c {{ type filter hook input priority 0; tcp dport {BACK + 1} drop; "
+    d = begin([addr(i) for i in range(4)], retries=3,
+              timeouts={"connect_ms": 300 if silent else 5000})
+    verdict, word, second = (("drop", "timeout", "Connection timed out") if silent else
+                             ("accept", "refused", "Connection refused"))
+    rules = (f"chain c {{ type filter hook input priority 0; tcp dport {BACK + 1} {verdict}; "
              f"tcp dport {BACK + 2} reject with icmp type host-unreachable; }}")
     with net.nft(BACKEND, rules), talk(net):
         time.sleep(age)  # the daemon takes older flows over from the kernel
     line, = d.wait_flows(1)
-    assert (line["carrier"], line["tries"]) == (path, "4")
-    assert line["failed"] == f"{addr(0)}:refused,{addr(1)}:timeout,{addr(2)}:unreachable"
-    for i, cause in enumerate(["Connection refused", "Connection timed out", "No route to host"]):
+    assert (line["carrier"], line["tries"]) == ("relay" if silent else path, "4")
+    assert line["failed"] == f"{addr(0)}:refused,{addr(1)}:{word},{addr(2)}:unreachable"
+    for i, cause in enumerate(["Connection refused", second, "No route to host"]):
         assert d.count_log(f"cannot connect to backend {addr(i)}: {cause}") == 1, d.log
 
 

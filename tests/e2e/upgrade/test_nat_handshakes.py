@@ -21,7 +21,7 @@ ONE_SYN = CLIENT, (f"chain c {{ type filter hook output priority 0; tcp dport {L
                    "tcp flags syn limit rate over 1/hour burst 1 packets drop; }")
 # The client waits at the first backend, and may then try the second.
 OURS = nat_rule([addr(0), addr(1)], "ours", timeouts={"connect_ms": 60000})
-# With so short a timeout, the kernel sends a repeated SYN to the next backend of this rule.
+# With so short a timeout, the kernel gives a repeated SYN to the daemon, as a client of this rule.
 OTHER = nat_rule([addr(2)], "other", LISTEN + 1, timeouts={"connect_ms": 500})
 
 

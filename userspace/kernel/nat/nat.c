@@ -455,6 +455,19 @@ struct lb_nat_answer lb_nat_take_answer(struct lb_nat *nat, const struct lb_tupl
 	return answer;
 }
 
+uint64_t lb_nat_late_answer_ns(struct lb_nat *nat, const struct lb_addr *backend)
+{
+	struct lb_nat_answer_key key = {.sport = htons(lb_addr_port(backend))};
+	struct lb_nat_answer answer = {};
+
+	if (backend->sa.sa_family == AF_INET6)
+		memcpy(key.saddr, &backend->in6.sin6_addr, sizeof(key.saddr));
+	else
+		key.saddr[0] = backend->in4.sin_addr.s_addr;
+	(void)bpf_map_lookup_elem(bpf_map__fd(nat->skel->maps.lb_nat_answers), &key, &answer);
+	return answer.ns;
+}
+
 void lb_nat_note_taken(struct lb_nat *nat, uint32_t backend, uint32_t source, uint16_t port)
 {
 	uint64_t key = lb_nat_taken_key(backend, source, port), now = lb_clock_ns();

@@ -139,6 +139,8 @@ void lb_nat_put_handed(struct lb_nat *nat, const struct lb_addr *client,
 		       const struct lb_nat_handed *handed);
 /* Takes the note: a SYN-ACK with <tuple> arrived as its socket expected it; zeros: none did. */
 struct lb_nat_answer lb_nat_take_answer(struct lb_nat *nat, const struct lb_tuple *tuple);
+/* When the last SYN-ACK of <backend> came that found neither a flow nor a socket; 0: none did. */
+uint64_t lb_nat_late_answer_ns(struct lb_nat *nat, const struct lb_addr *backend);
 /* Keeps the program from <port> of the backend's <source>, until its claims are made anew. */
 void lb_nat_note_taken(struct lb_nat *nat, uint32_t backend, uint32_t source, uint16_t port);
 

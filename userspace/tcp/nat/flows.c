@@ -174,12 +174,26 @@ static bool nat_has_entries_to_free(const struct lb_nat_shard *s)
 	       nat_is_recent(s, &s->flows->record_ns, LB_NAT_REST_S * NAT_SECOND_NS);
 }
 
+/* Whether a takeover may be due between two rare looks. A new flow wakes no worker. */
+static bool nat_has_short_timeout(const struct lb_nat_flows *f)
+{
+	for (uint32_t i = 0; i < lb_nat_backends_used(f->backends); i++) {
+		const struct lb_nat_backend *b = lb_nat_backend(f->nat, i);
+		uint32_t ms = lb_nat_rule(f->nat, b->rule % LB_NAT_RULES_MAX)->silent_ms;
+
+		if (b->in_use && ms && lb_nat_takeover_ms(ms) < NAT_IDLE_MS)
+			return true;
+	}
+	return false;
+}
+
 static uint64_t nat_look_ms(const struct lb_nat_shard *s)
 {
 	if (s->timeouts.count)
 		return NAT_BUSY_MS;
 	if (!nat_is_recent(s, &s->flows->record_ns, NAT_SECOND_NS))
-		return NAT_IDLE_MS;
+		return lb_rota_has_turn(&s->seat) && nat_has_short_timeout(s->flows) ? NAT_BUSY_MS
+										     : NAT_IDLE_MS;
 	if (nat_is_first(s) || lb_rota_has_turn(&s->seat))
 		return NAT_BUSY_MS;
 	/* The others only sweep, and each has that much less to sweep. */

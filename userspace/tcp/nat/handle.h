@@ -85,6 +85,13 @@ static inline void nat_note_time(const struct lb_nat_shard *s, uint64_t *ns)
 		__atomic_store_n(ns, nat_now_ns(s), __ATOMIC_RELAXED);
 }
 
+/* A worker that has just got the turn, or flows to watch, may be used to rare looks. */
+static inline void nat_look_soon(struct lb_nat_shard *s)
+{
+	if (s->look.due_ms > lb_loop_now_ms(s->account->loop) + NAT_BUSY_MS)
+		lb_timer_start(s->account->loop, &s->look, NAT_BUSY_MS);
+}
+
 /* --- flows.c ---------------------------------------------------------------------------------- */
 
 /* Counts a slice of what has ended: lb_flow_source.count_ended. */

@@ -64,7 +64,7 @@ static void ring_on_record(struct lb_nat_shard *s, const struct lb_nat_record *r
 	owner = lb_nat_backends_owner(f->backends, r->backend);
 	lb_nat_backends_note_record(f->backends, r->backend);
 	if (r->end == LB_NAT_END_OPENING) {
-		lb_nat_timeouts_add(&s->timeouts, r->entry);
+		lb_nat_timeouts_add(&s->timeouts, r->entry, nat_now_ns(s));
 		return;
 	}
 	if (!owner && r->end == LB_NAT_END_SLOT)
@@ -171,13 +171,6 @@ static bool ring_pass(struct lb_nat_shard *s)
 	return true;
 }
 
-/* A worker that has just got the turn, or flows to watch, may be used to rare looks. */
-static void ring_look_soon(struct lb_nat_shard *s)
-{
-	if (s->look.due_ms > lb_loop_now_ms(s->account->loop) + NAT_BUSY_MS)
-		lb_timer_start(s->account->loop, &s->look, NAT_BUSY_MS);
-}
-
 static void ring_on_rest(struct lb_task *t)
 {
 	lb_nat_ring_read(lb_container_of(t, struct lb_nat_shard, rest));
@@ -190,7 +183,7 @@ bool lb_nat_ring_read(struct lb_nat_shard *s)
 	ring_handle_notices(s);
 	ring_handle_records(s);
 	if (s->timeouts.count)
-		ring_look_soon(s);
+		nat_look_soon(s);
 	/* Claims count as work only now. */
 	passed = passed || ring_pass(s);
 	if (full && !passed)
@@ -239,7 +232,7 @@ static void ring_on_turn(struct lb_rota_seat *seat)
 	struct lb_nat_shard *s = lb_container_of(seat, struct lb_nat_shard, seat);
 
 	ring_begin_reading(s);
-	ring_look_soon(s);
+	nat_look_soon(s);
 	if (lb_rota_has_turn(seat) && !s->poll.armed && ring_has_to_poll(s->flows))
 		lb_timer_start(s->account->loop, &s->poll, LB_NAT_POLL_MS);
 }

@@ -555,18 +555,6 @@ static int nat_copy_addresses(struct nat_rule *r, const struct lb_rule_config *c
 	return 0;
 }
 
-static void nat_set_tries(struct lb_nat_rule *entry, const struct lb_rule_config *c)
-{
-	bool moves = lb_config_moves_at_once(c);
-
-	entry->tries = moves ? (uint8_t)MIN(c->retries + 1, UINT8_MAX) : 1;
-	if (moves)
-		__atomic_fetch_and(&entry->flags, (uint8_t)~LB_NAT_RULE_ONE_BACKEND,
-				   __ATOMIC_SEQ_CST);
-	else
-		__atomic_fetch_or(&entry->flags, LB_NAT_RULE_ONE_BACKEND, __ATOMIC_SEQ_CST);
-}
-
 /* Puts <rule> on the path, or follows its new configuration. Returns 0 or -errno. */
 static int nat_follow_rule(struct lb_nat_rules *n, struct lb_rule *rule)
 {
@@ -582,7 +570,7 @@ static int nat_follow_rule(struct lb_nat_rules *n, struct lb_rule *rule)
 	entry->header = (uint8_t)c->proxy_protocol;
 	lb_nat_quotas_follow(n->env->nat, rule->index, c);
 	nat_enter_rate(n, rule);
-	nat_set_tries(entry, c);
+	entry->tries = lb_config_moves_at_once(c) ? (uint8_t)MIN(c->retries + 1, UINT8_MAX) : 1;
 	entry->silent_ms = (uint32_t)c->timeouts.connect_ms;
 	pthread_mutex_lock(&n->lock);
 	if (is_new)

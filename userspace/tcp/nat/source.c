@@ -223,9 +223,8 @@ static bool source_cut_half_open(struct lb_flow_source *source, uint32_t entry,
  * repeats its SYN-ACK when the client's ACK is lost. A backend that has sent a SYN
  * cookie does not, and a client that waits for the server's first words would wait for ever.
  */
-static bool source_prompt(struct lb_flow_source *source, uint32_t entry)
+static bool source_prompt(struct lb_nat_shard *s, uint32_t entry)
 {
-	struct lb_nat_shard *s = source_shard_of(source);
 	const struct lb_graft *g;
 
 	if (s->prompts == PROMPTS_MAX || !source_awaits_ack(s, entry))
@@ -236,6 +235,18 @@ static bool source_prompt(struct lb_flow_source *source, uint32_t entry)
 		return false;
 	s->prompts++;
 	return !lb_graft_prompt_client(g);
+}
+
+static bool source_visit(struct lb_flow_source *source, uint32_t entry)
+{
+	struct lb_nat_shard *s = source_shard_of(source);
+
+	if (!s->table)
+		return false;
+	lb_nat_timeouts_add(&s->timeouts, entry, nat_now_ns(s));
+	if (s->timeouts.count)
+		nat_look_soon(s);
+	return source_prompt(s, entry);
 }
 
 /* Keeps the slot of a flow whose backend has not accepted yet. */
@@ -274,7 +285,7 @@ void lb_nat_source_init(struct lb_nat_shard *s)
 {
 	s->source = (struct lb_flow_source){
 		.offer = source_offer,
-		.visit = source_prompt,
+		.visit = source_visit,
 		.cut_half_open = source_cut_half_open,
 		.take_back = source_take_back,
 		.has_flows = source_has_flows,

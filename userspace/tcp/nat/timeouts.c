@@ -9,6 +9,8 @@
 
 /* Most SYNs that are repeated in one event-loop iteration: each takes a system call. */
 #define REMIND_MAX 512u
+/* A flow is watched from so long before its time. The list may thus have it more than once. */
+#define AHEAD_NS (LB_NAT_REPORTED_MS * 1000000ull)
 
 static bool timeouts_is_waiting(const struct lb_nat_timeouts *t, const struct lb_nat_timeout *flow)
 {
@@ -21,17 +23,22 @@ static bool timeouts_is_waiting(const struct lb_nat_timeouts *t, const struct lb
 static uint64_t timeouts_due_ns(const struct lb_nat_timeouts *t, const struct lb_nat_timeout *flow)
 {
 	const struct lb_nat_side *side = lb_nat_side(t->nat, flow->entry);
+	uint32_t rule = __atomic_load_n(&side->rule, __ATOMIC_RELAXED);
 
+	/* An earlier daemon has begun the flow, for a rule that this one lacks. */
+	if (rule >= LB_NAT_RULES_MAX)
+		return UINT64_MAX;
 	return MAX(side->sent_ns, flow->reminded_ns) +
-	       lb_nat_rule(t->nat, side->rule)->silent_ms * 1000000ull;
+	       lb_nat_takeover_ms(lb_nat_rule(t->nat, rule)->silent_ms) * 1000000ull;
 }
 
-void lb_nat_timeouts_add(struct lb_nat_timeouts *t, uint32_t entry)
+void lb_nat_timeouts_add(struct lb_nat_timeouts *t, uint32_t entry, uint64_t now_ns)
 {
 	const struct lb_nat_timeout flow = {
 		.entry = entry, .accept_ns = lb_graft_table_entry(t->table, entry)->accept_ns};
 
-	if (t->count < LB_NAT_TIMEOUTS_MAX && timeouts_is_waiting(t, &flow))
+	if (t->count < LB_NAT_TIMEOUTS_MAX && timeouts_is_waiting(t, &flow) &&
+	    timeouts_due_ns(t, &flow) < now_ns + AHEAD_NS)
 		t->all[t->count++] = flow;
 }
 

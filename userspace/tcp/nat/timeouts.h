@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Connect timeouts of less than a second on the path `nat`: see TIMEOUTS in lb/nat.h. This file
- * watches flows that no backend has answered yet, and makes the program look at them in time.
+ * Connect timeouts on the path `nat`: see TIMEOUTS in lb/nat.h. This file watches flows that no
+ * backend has answered yet, and makes the program hand them over in time.
  */
 #ifndef LB_TCP_NAT_TIMEOUTS_H
 #define LB_TCP_NAT_TIMEOUTS_H
@@ -25,8 +25,11 @@ struct lb_nat_timeouts {
 	} all[LB_NAT_TIMEOUTS_MAX];
 };
 
-/* Watches the flow in <entry>, unless it has been answered already. */
-void lb_nat_timeouts_add(struct lb_nat_timeouts *t, uint32_t entry);
+/*
+ * Watches the flow in <entry>, unless it has been answered already or its time is far off. Call
+ * this once a second for a flow that waits.
+ */
+void lb_nat_timeouts_add(struct lb_nat_timeouts *t, uint32_t entry, uint64_t now_ns);
 /* Repeats the SYNs whose time is up, and forgets the flows that no longer wait. */
 void lb_nat_timeouts_check(struct lb_nat_timeouts *t, uint64_t now_ns);
 

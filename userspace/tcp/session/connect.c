@@ -176,7 +176,7 @@ static int connect_start_connect(struct lb_session *s, uint64_t ms)
 	if (err)
 		return err;
 	(void)LB_TAKE_FD(fd); /* leg->watch has it now */
-	lb_connect_source_wait(s, ms, 0);
+	lb_connect_source_wait(s, ms);
 	return 0;
 }
 
@@ -437,10 +437,9 @@ static enum lb_why connect_why_left(const struct lb_session *s, enum lb_nat_coun
 /* Goes on where the path `nat` has left the client: HANDED, RETRIES and TIMEOUTS in lb/nat.h. */
 static enum lb_step connect_resume(struct lb_session *s, struct lb_nat *nat)
 {
-	uint64_t ms = s->served_by->config->timeouts.connect_ms, selected = 0;
 	struct lb_loop *loop = s->env->carrier.loop;
 	struct lb_nat_handed handed;
-	uint64_t waited_ms;
+	uint64_t selected = 0;
 	enum lb_step step;
 
 	/* The program has not seen the SYN as the listener got it. */
@@ -457,11 +456,9 @@ static enum lb_step connect_resume(struct lb_session *s, struct lb_nat *nat)
 	    (s->nat_unanswered || handed.why == LB_NAT_COUNT_UP_RETRY))
 		s->plan.last_tried = selected;
 	step = connect_try_from(s, selected);
-	waited_ms = handed.waited_ns / 1000000;
-	/* The try goes on. The socket gets half of its time at least: the path may be at fault. */
 	if (step == LB_STEP_WAIT && s->nat_unanswered && !s->held && s->backend &&
 	    s->backend->id == selected)
-		lb_connect_source_wait(s, ms - MIN(waited_ms, ms / 2), waited_ms);
+		lb_connect_source_resume(s, handed.waited_ns / 1000000);
 	return step;
 }
 

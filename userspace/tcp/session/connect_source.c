@@ -8,6 +8,8 @@
 #include <sys/param.h>
 
 #include "backend/source/way_back_report.h"
+#include "kernel/nat/nat.h"
+#include "tcp/session/target.h"
 
 /* A client becomes a suspect after this time, or after this part of the time that its try has. */
 #define SUSPECT_MS    400u
@@ -64,17 +66,45 @@ bool lb_connect_source_choose(struct lb_session *s)
 	return choice != LB_FROM_NOWHERE;
 }
 
-void lb_connect_source_wait(struct lb_session *s, uint64_t ms, uint64_t waited_ms)
+static void connect_source_start_timer(struct lb_session *s, uint64_t ms, uint64_t waited_ms)
 {
 	struct lb_loop *loop = s->env->carrier.loop;
 	uint64_t now_ms = lb_loop_now_ms(loop);
 
-	if (s->from_client) {
-		s->silence = (struct lb_session_silence){
-			.since_ms = now_ms - MIN(waited_ms, now_ms), .until_ms = now_ms + ms};
+	s->silence = (struct lb_session_silence){.since_ms = now_ms - MIN(waited_ms, now_ms),
+						 .until_ms = now_ms + ms};
+	if (s->from_client)
 		ms = MIN(ms / SUSPECT_PARTS, waited_ms ? LOOK_MS : SUSPECT_MS);
-	}
 	lb_timer_start(loop, &s->timer, ms);
+}
+
+void lb_connect_source_wait(struct lb_session *s, uint64_t ms)
+{
+	connect_source_start_timer(s, ms, 0);
+}
+
+void lb_connect_source_resume(struct lb_session *s, uint64_t waited_ms)
+{
+	uint32_t ms = (uint32_t)s->served_by->config->timeouts.connect_ms;
+
+	/* The socket keeps its share after a late takeover: the path may be at fault. */
+	connect_source_start_timer(s, ms - MIN(waited_ms, lb_nat_takeover_ms(ms)), waited_ms);
+}
+
+/*
+ * Gives the socket the whole timeout if the backend has answered the path `nat` after the takeover.
+ * Such a backend is only slow, and the socket has had to begin anew. True: the timer runs again.
+ */
+static bool connect_source_prolong(struct lb_session *s, uint64_t now_ms)
+{
+	uint64_t until_ms = s->try_ns / 1000000 + s->served_by->config->timeouts.connect_ms;
+	const struct lb_addr target = lb_session_target(s);
+
+	if (!s->nat_unanswered || until_ms <= MAX(now_ms, s->silence.until_ms) ||
+	    lb_nat_late_answer_ns(s->env->limits->nat, &target) / 1000000 <= s->silence.since_ms)
+		return false;
+	connect_source_start_timer(s, until_ms - now_ms, now_ms - s->silence.since_ms);
+	return true;
 }
 
 static void connect_source_suspect(struct lb_session *s, bool neighbour)
@@ -113,6 +143,11 @@ enum lb_silence lb_connect_source_timeout(struct lb_session *s)
 	bool is_over = now_ms >= s->silence.until_ms, neighbour;
 	enum lb_way_back_verdict verdict;
 
+	if (connect_source_prolong(s, now_ms))
+		return LB_SILENCE_GOES_ON;
+	/* The plan asks how long the whole try has taken. */
+	if (is_over && s->nat_unanswered)
+		s->try_ns = s->silence.since_ms * 1000000;
 	if (!s->from_client)
 		return LB_SILENCE_TIMEOUT;
 	verdict = lb_way_back_verdict(&s->backend->way_back, &s->origin);

@@ -2,7 +2,8 @@
 /*
  * What `source: client` adds to a session's tries: the choice of its address
  * (backend/source/origin.h), and the question why a backend does not answer that address
- * (backend/source/way_back.h). connect.c calls these functions. The worker's thread only.
+ * (backend/source/way_back.h). That question shares the timer of a try, so this file keeps the time
+ * of all tries. connect.c calls these functions. The worker's thread only.
  */
 #ifndef LB_TCP_SESSION_CONNECT_SOURCE_H
 #define LB_TCP_SESSION_CONNECT_SOURCE_H
@@ -13,11 +14,10 @@
 void lb_connect_source_enter(struct lb_session *s);
 /* Sets s->from_client for a try at s->backend. False: no address can be used for that backend. */
 bool lb_connect_source_choose(struct lb_session *s);
-/*
- * Starts the session's timer for a try that may take <ms> more. The backend has been silent for
- * <waited_ms> already, on the path `nat`.
- */
-void lb_connect_source_wait(struct lb_session *s, uint64_t ms, uint64_t waited_ms);
+/* Starts the session's timer for a try that may take <ms>. */
+void lb_connect_source_wait(struct lb_session *s, uint64_t ms);
+/* The same for a try that has had <waited_ms> on the path `nat`: see TIMEOUTS in lb/nat.h. */
+void lb_connect_source_resume(struct lb_session *s, uint64_t waited_ms);
 
 enum lb_silence {
 	LB_SILENCE_GOES_ON,     /* the timer runs again */

@@ -27,7 +27,7 @@ enum lb_step {
 	LB_STEP_CLOSE, /* session->reason says why */
 };
 
-/* The wait for an answer to the client's own address: see connect_source.h. In milliseconds. */
+/* The wait for a backend's answer to a connect: see connect_source.h. In milliseconds. */
 struct lb_session_silence {
 	uint64_t since_ms; /* when the first SYN left */
 	uint64_t until_ms; /* when the try times out */

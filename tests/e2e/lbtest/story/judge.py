@@ -198,10 +198,7 @@ class Verdict:
             return
         # In another order, it may meet more of the dead servers.
         others = (len(self.plan.victims) - 1) * self.plan.connect
-        # The daemon takes a client over from `nat` at its repeated SYN, or begins its attempts anew
-        # if their limit is below 0.9 s (corner_cases.md, "Retries on nat").
-        takeover = 0 if self.plan.relay else first if self.plan.connect < 0.9 else 0.5
-        if second > first + others + takeover + self.interval + self.slack:
+        if second > first + others + self.interval + self.slack:
             yield f"a client of the import waits {second:.2f} s, of the original {first:.2f} s"
 
     def cuts(self):

@@ -436,26 +436,58 @@ static void refusals_count_as_failures_of_the_backend(void **state)
 	assert_int_equal(fx.backend.counts.connect_failures, 5003);
 }
 
-static void a_syn_is_repeated_after_each_timeout_until_a_backend_answers(void **state)
+/* A flow whose SYN has just gone to a backend, which has <timeout_ms> to answer. */
+static struct lb_graft *opening(uint32_t timeout_ms)
+{
+	struct lb_graft *g = &fx.table[0];
+
+	g->stage = LB_GRAFT_OPENING;
+	g->owner = LB_GRAFT_BY_PROGRAM;
+	g->accept_ns = nat.sides[0].sent_ns = fx.now_ns;
+	nat.rules[0].silent_ms = timeout_ms;
+	nat.backends[0].flows = 1;
+	nat.reminded = 0;
+	if (timeout_ms < LB_NAT_REPORTED_MS)
+		record()->end = LB_NAT_END_OPENING;
+	return g;
+}
+
+static void a_syn_is_repeated_in_time_for_the_daemon_to_take_its_try_over(void **state)
+{
+	/* The timeout, and the takeover. */
+	static const uint32_t ms[][2] = {{50, 25},     {200, 100},   {500, 250},  {1000, 700},
+					 {1499, 1125}, {1500, 1125}, {5000, 3750}};
+
+	begin();
+	for (size_t i = 0; i < sizeof(ms) / sizeof(ms[0]); i++) {
+		struct lb_graft *g;
+
+		nat.rules[0].silent_ms = ms[i][0];
+		advance(2010);
+		g = opening(ms[i][0]);
+		advance(ms[i][1] - 1);
+		assert_int_equal(nat.reminded, 0);
+		advance(25);
+		assert_in_range(nat.reminded, 1, 3);
+		g->stage = LB_GRAFT_FREE;
+		nat.backends[0].flows = nat.reminded = 0;
+		advance(5000);
+		assert_int_equal(nat.reminded, 0);
+	}
+	assert_int_equal(fx.lines, 0);
+}
+
+static void a_flow_of_a_rule_that_is_gone_gets_no_reminder(void **state)
 {
 	struct lb_graft *g;
 
 	begin();
-	g = &fx.table[0];
-	g->stage = LB_GRAFT_OPENING;
-	g->accept_ns = nat.sides[0].sent_ns = fx.now_ns;
-	nat.rules[0].silent_ms = 300;
-	record()->end = LB_NAT_END_OPENING;
-	advance(290);
+	g = opening(2000);
+	nat.sides[0].rule = UINT16_MAX;
+	advance(5000);
 	assert_int_equal(nat.reminded, 0);
-	advance(40);
-	assert_int_equal(nat.reminded, 1);
-	advance(330);
-	assert_int_equal(nat.reminded, 2);
 	g->stage = LB_GRAFT_FREE;
-	advance(1000);
-	assert_int_equal(nat.reminded, 2);
-	assert_int_equal(fx.lines, 0);
+	nat.backends[0].flows = 0;
 }
 
 static void on_wakeup(struct lb_wakeup_queue *wakeups)
@@ -871,7 +903,8 @@ int main(void)
 		TEST(a_removed_backend_is_held_until_its_last_flow_is_recorded),
 		TEST(the_path_comes_back_when_the_next_daemon_fails),
 		TEST(refusals_count_as_failures_of_the_backend),
-		TEST(a_syn_is_repeated_after_each_timeout_until_a_backend_answers),
+		TEST(a_syn_is_repeated_in_time_for_the_daemon_to_take_its_try_over),
+		TEST(a_flow_of_a_rule_that_is_gone_gets_no_reminder),
 		TEST(a_client_in_the_queue_gets_the_slot_of_a_flow_that_has_ended),
 		TEST(a_client_that_cannot_be_rescued_is_prompted_for_its_reset),
 		TEST(an_end_after_a_pause_wakes_the_daemon_and_further_ones_are_polled),
