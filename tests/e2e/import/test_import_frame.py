@@ -153,13 +153,6 @@ DIFFERENCES = {
     "source of a tracked check": (
         TRACKS + " source 10.0.0.8\n", "`track`.*routing", TRACKS,
         "defaults\n source 10.0.0.8\n" + TRACKS),
-    "lifetime": (
-        "global\n tune.ssl.lifetime 60\n" + listen("a", VERIFIES), "`tune.ssl.lifetime`.*security",
-        listen("a", VERIFIES), "global\n tune.ssl.lifetime 2h\n" + listen("a", VERIFIES)),
-    "lifetime of nginx": (
-        server(*NGINX_TLS, "ssl_verify_client on"), "`ssl_verify_client`.*security",
-        server(*NGINX_TLS), server(*NGINX_TLS, "ssl_verify_client on", "ssl_session_timeout 1d"),
-        server(*NGINX_TLS, "ssl_verify_client on", "ssl_session_tickets off")),
 }
 
 
@@ -172,6 +165,29 @@ def test_a_difference_counts_only_where_it_applies(run, case):
     for other in others:
         done = run({"original": other}, IMPORTER, "original")
         assert done.returncode == 0, done.stderr
+
+
+NGINX_VERIFIES = *NGINX_TLS, "ssl_verify_client on", "ssl_session_cache shared:s:1m"
+LIFETIMES = {
+    "default": (listen("a", VERIFIES), True),
+    "short": ("global\n tune.ssl.lifetime 60\n" + listen("a", VERIFIES), False),
+    "long": ("global\n tune.ssl.lifetime 2h\n" + listen("a", VERIFIES), True),
+    "default of nginx": (server(*NGINX_VERIFIES), False),
+    "short of nginx": (server(*NGINX_VERIFIES, "ssl_session_timeout 10m"), False),
+    "long of nginx": (server(*NGINX_VERIFIES, "ssl_session_timeout 1d"), True),
+    "no verification": (server(*NGINX_TLS, "ssl_session_cache shared:s:1m"), True),
+}
+
+
+@pytest.mark.parametrize("case", LIFETIMES)
+def test_no_session_of_a_verified_client_lasts_longer_than_in_the_original(run, case):
+    text, resumes = LIFETIMES[case]
+    done = run({"original": text}, IMPORTER, "original")
+    assert done.returncode == 0, done.stderr
+    tls = yaml.safe_load(done.stdout)["rules"][0]["tls"]
+    assert (tls.get("session_tickets", True), "session_cache" in tls) == (resumes, resumes)
+    assert ("no longer resumed" in done.stderr) != resumes
+    assert resumes or "can be resumed" not in done.stderr
 
 
 NOTES = {

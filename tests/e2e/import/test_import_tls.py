@@ -238,7 +238,7 @@ def test_an_authority_without_its_root_is_a_difference(net, both, files, serve, 
             (f"{own} ca-file {name} verify required", SERVER) if verified == "client"
             else (own, f"{SERVER} ssl ca-file {name}") for name in names])
     else:
-        trust = {"client": "ssl_verify_client on; ssl_session_timeout 2h; ssl_client_certificate",
+        trust = {"client": "ssl_verify_client on; ssl_client_certificate",
                  "server": "proxy_ssl on; proxy_ssl_verify on; proxy_ssl_name app.example;"
                            "proxy_ssl_session_reuse off; proxy_ssl_trusted_certificate"}[verified]
         original = nginx(files, ["ssl; ssl_certificate ec.pem; ssl_certificate_key ec.pem;"

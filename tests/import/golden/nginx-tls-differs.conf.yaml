@@ -1,4 +1,4 @@
-# Imported from original, with 8 differences. `man lb-import` says what differs for every file.
+# Imported from original, with 7 differences. `man lb-import` says what differs for every file.
 # original:17: differs: `server`: the rule port-444 is left out: key: expected printable text of 1
 #   to 4095 bytes, found "" [outage]
 # original:20: differs: `ssl_certificate_key`: it must name a file [outage]
@@ -6,8 +6,6 @@
 rules:
   # original:6: differs: `ssl_protocols`: all versions from TLS 1.0 to 1.2 are now allowed
   #   [security]
-  # original:9: differs: `ssl_verify_client`: a client can now resume its session for two hours
-  #   instead of 300 s, also after its certificate has expired [security]
   # original:11: differs: `ssl_trusted_certificate`: add its authorities to the file of `client_ca`
   #   [outage]
   # original:15: differs: `proxy_pass`: the certificate must now have 10.0.0.1 among its IP
@@ -16,6 +14,8 @@ rules:
   #   [other]
   # original:8: differs: `ssl_session_ticket_key`: other hosts resume a session only with
   #   `share_tickets` [timing]
+  # original:9: note: `ssl_verify_client`: sessions are no longer resumed, because they would last
+  #   two hours instead of 300 s. To allow that, remove `session_tickets`
   - name: port-443
     listen: "0.0.0.0:443"
     backends: ["10.0.0.1:443"]
@@ -37,6 +37,7 @@ rules:
       prefer_client_ciphers: true
       client_ca: /etc/ssl/named.pem
       verify_depth: 1
+      session_tickets: false
     timeouts:
       handshake_ms: 1min
       connect_ms: 1min

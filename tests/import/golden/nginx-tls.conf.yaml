@@ -54,6 +54,6 @@ rules:
       groups: system
       prefer_client_ciphers: true
       alpn: [mqtt]
-      session_cache: 40000
       client_ca: /etc/ssl/devices.pem
       verify_depth: 2
+      session_cache: 40000

@@ -189,14 +189,14 @@ static void bind_write_sessions(struct lb_node *tls, const struct lb_array *opti
 }
 
 /* A bare number means seconds. With 0, OpenSSL's default of two hours holds. */
-static void bind_check_lifetime(const struct lb_node *tls, const struct lb_stmt *s)
+static void bind_limit_sessions(struct lb_node *tls, const struct lb_stmt *s)
 {
 	const char *word = lb_stmt_fixed(s, lb_stmt_word(s, 1));
 	uint64_t ms = lb_haproxy_time(
 		s, word[strspn(word, "0123456789")] ? word : lb_job_print(s->job, "%ss", word));
 
 	if (ms)
-		lb_tls_policy_check_lifetime(tls, s, ms);
+		lb_tls_policy_limit_sessions(tls, s, ms);
 }
 
 /* Returns whether clients are asked for a certificate. */
@@ -221,7 +221,7 @@ static bool bind_write_clients(struct lb_node *tls, const struct lb_array *optio
 	if (!strcmp(verify->value, "optional"))
 		lb_node_word(tls, "client_auth", "optional");
 	if (lifetime)
-		bind_check_lifetime(tls, lifetime);
+		bind_limit_sessions(tls, lifetime);
 	return true;
 }
 

@@ -168,6 +168,8 @@ static void nginx_tls_sessions(struct lb_node *tls, const struct lb_stmt *server
 	const struct lb_stmt *cache = lb_stmt_setting(server, "ssl_session_cache");
 	const struct lb_stmt *key = lb_stmt_setting(server, "ssl_session_ticket_key");
 	const struct lb_stmt *lifetime = lb_stmt_setting(server, "ssl_session_timeout");
+	const struct lb_stmt *verify = lb_stmt_setting(server, "ssl_verify_client");
+	uint64_t ms = lifetime ? lb_nginx_time(lifetime, lb_stmt_word(lifetime, 1)) : 5 * LB_MINUTE;
 	uint64_t size = 0;
 
 	for (size_t i = 1; cache && i < cache->words.count && size < CACHE_SIZE_MAX; i++)
@@ -178,7 +180,7 @@ static void nginx_tls_sessions(struct lb_node *tls, const struct lb_stmt *server
 		lb_node_word(tls, "session_tickets", "false");
 	else if (key)
 		lb_remark_timing(key, "other hosts resume a session only with `share_tickets`");
-	if (lifetime)
+	if (lb_tls_policy_limit_sessions(tls, lifetime ?: verify, ms) && lifetime)
 		lb_remark_note(lifetime, "a session can be resumed for two hours");
 }
 
@@ -187,7 +189,6 @@ static void nginx_tls_clients(struct lb_node *tls, const struct lb_stmt *server)
 	const struct lb_stmt *verify = lb_stmt_setting(server, "ssl_verify_client");
 	const struct lb_stmt *named = lb_stmt_setting(server, "ssl_client_certificate");
 	const struct lb_stmt *trusted = lb_stmt_setting(server, "ssl_trusted_certificate");
-	const struct lb_stmt *lifetime = lb_stmt_setting(server, "ssl_session_timeout");
 
 	if (lb_stmt_is(verify, "ssl_verify_client optional_no_ca"))
 		lb_remark_differs(verify, "clients are no longer asked for a certificate");
@@ -203,9 +204,6 @@ static void nginx_tls_clients(struct lb_node *tls, const struct lb_stmt *server)
 	if (lb_stmt_is(verify, "ssl_verify_client optional"))
 		lb_node_word(tls, "client_auth", "optional");
 	nginx_tls_depth(tls, server, "");
-	lb_tls_policy_check_lifetime(tls, lifetime ?: verify,
-				     lifetime ? lb_nginx_time(lifetime, lb_stmt_word(lifetime, 1))
-					      : 5 * LB_MINUTE);
 }
 
 void lb_nginx_tls(struct lb_node *rule, const struct lb_stmt *server)
@@ -220,8 +218,8 @@ void lb_nginx_tls(struct lb_node *rule, const struct lb_stmt *server)
 	lb_nginx_set_file(tls, "dhparam", lb_stmt_setting(server, "ssl_dhparam"));
 	for (size_t i = 1; alpn && i < alpn->words.count; i++)
 		lb_node_text(tls, "alpn[]", lb_stmt_word(alpn, i));
-	nginx_tls_sessions(tls, server);
 	nginx_tls_clients(tls, server);
+	nginx_tls_sessions(tls, server);
 	lb_nginx_set_time(rule, "timeouts.handshake_ms", server, "ssl_handshake_timeout",
 			  LB_MINUTE);
 }
