@@ -105,6 +105,7 @@ struct lb_pool_entry {
 	 */
 	uint8_t out;
 	uint32_t whole_weight;
+	uint32_t terms;   /* atomic: lb_rule.terms when a reload last added it */
 	uint32_t holders; /* under the lock: references of its maker and its backends */
 	struct lb_backend_counts gone; /* under the lock: sums of backends that are freed */
 	uint64_t gone_peak;            /* under the lock: highest peak of backends that are freed */
@@ -136,7 +137,6 @@ struct lb_backend {
 	uint8_t out;     /* atomic: enum lb_backend_out; 0: it gets new flows */
 	bool found_down; /* atomic: LB_BACKEND_DOWN is from a check, not `initial: unknown` */
 	bool same_host;  /* its bytes may skip TCP: see kernel/same_host/same_host.h */
-	uint32_t terms;  /* atomic: lb_rule.terms when it last entered the set */
 	struct lb_sources *sources;      /* atomic: own addresses for connections to it */
 	struct lb_sources *sources_made; /* all that were ever set, see source.h */
 	/* Under the lock. */

@@ -162,16 +162,11 @@ static int backend_set_add(const struct lb_backend_set *r, const struct item *p,
 			   const struct lb_resolved *at, const struct held *old, struct held *fresh)
 {
 	struct lb_backend *b = backend_set_find(old, p, &at->addr);
-	bool enters = !b || __atomic_load_n(&b->out, __ATOMIC_RELAXED) & LB_BACKEND_LEFT;
 	int err = b ? backend_set_choose_sources(r, p, b)
 		    : backend_set_make_backend(r, p, &at->addr, &b);
 
 	if (!b)
 		return err;
-	if (enters)
-		__atomic_store_n(&b->terms,
-				 __atomic_load_n(&lb_rule_whole(r->rule)->terms, __ATOMIC_RELAXED),
-				 __ATOMIC_RELAXED);
 	lb_pool_rank(b, at->weight, at->rank);
 	fresh->at[fresh->count++] = b;
 	return err;
@@ -580,6 +575,7 @@ int lb_backend_set_commit(struct lb_backend_set *r, struct lb_backend_set **old,
 	const struct lb_rule_config *config = r->config;
 	const struct lb_select_serving before = lb_select_serving(r->rule->select);
 	struct lb_select *held = lb_standby_hold_for_reorder(r->rule);
+	uint32_t terms = __atomic_load_n(&lb_rule_whole(r->rule)->terms, __ATOMIC_RELAXED);
 	int err, one = 0;
 
 	for (uint32_t i = 0; i < r->count; i++) {
@@ -589,8 +585,10 @@ int lb_backend_set_commit(struct lb_backend_set *r, struct lb_backend_set **old,
 		lb_pool_settle(r->items[i]->entry, config, &config->backends[i]);
 		if (r->items[i]->returns)
 			lb_pool_reset_entry(r->items[i]->entry, config);
-		if (!listed)
-			lb_pool_list_entry(r->items[i]->entry);
+		if (listed)
+			continue;
+		__atomic_store_n(&r->items[i]->entry->terms, terms, __ATOMIC_RELAXED);
+		lb_pool_list_entry(r->items[i]->entry);
 	}
 	lb_select_set_sticky(r->rule->select, config);
 	lb_select_set_backups(r->rule->select, config->backups);

@@ -404,14 +404,22 @@ SSL *lb_tls_accept(struct lb_tls *tls, int fd)
 	return ssl;
 }
 
-int lb_tls_bind_to_name(const struct lb_tls *tls, SSL *ssl, const char *name)
+static bool tls_context_of_name(const struct lb_tls *tls, const char *name,
+				unsigned char ret[LB_TLS_CONTEXT_BYTES])
 {
-	unsigned char both[LB_TLS_CONTEXT_BYTES + UINT8_MAX], context[LB_TLS_CONTEXT_BYTES];
+	unsigned char both[LB_TLS_CONTEXT_BYTES + UINT8_MAX];
 	size_t len = strnlen(name, UINT8_MAX);
 
 	memcpy(both, tls->context, sizeof(tls->context));
 	memcpy(both + sizeof(tls->context), name, len);
-	if (EVP_Digest(both, sizeof(tls->context) + len, context, NULL, EVP_sha256(), NULL) != 1 ||
+	return EVP_Digest(both, sizeof(tls->context) + len, ret, NULL, EVP_sha256(), NULL) == 1;
+}
+
+int lb_tls_bind_to_name(const struct lb_tls *tls, SSL *ssl, const char *name)
+{
+	unsigned char context[LB_TLS_CONTEXT_BYTES];
+
+	if (!tls_context_of_name(tls, name, context) ||
 	    SSL_set_session_id_context(ssl, context, sizeof(context)) != 1)
 		return -ENOMEM;
 	return 0;
@@ -421,6 +429,50 @@ bool lb_tls_asks_no_more(const struct lb_tls *tls, const struct lb_tls *than)
 {
 	return SSL_CTX_get_verify_mode(tls->ctx) == SSL_VERIFY_NONE ||
 	       !memcmp(tls->context, than->context, sizeof(tls->context));
+}
+
+/* Whether <tls> asks clients for the same as the context of the handshake of <ssl> did. */
+static bool tls_asks_the_same(const struct lb_tls *tls, const SSL *ssl, const char *name)
+{
+	unsigned char bound[LB_TLS_CONTEXT_BYTES];
+	unsigned int len;
+	const unsigned char *had = SSL_SESSION_get0_id_context(SSL_get_session(ssl), &len);
+
+	return len == sizeof(bound) &&
+	       (!memcmp(had, tls->context, len) ||
+		(tls_context_of_name(tls, name, bound) && !memcmp(had, bound, len)));
+}
+
+/* Verifies the certificate of the client of <ssl> as a handshake with <tls> would. */
+static bool tls_verify_again(const struct lb_tls *tls, const SSL *ssl)
+{
+	X509_STORE_CTX *check = X509_STORE_CTX_new();
+	bool good = check &&
+		    X509_STORE_CTX_init(check, SSL_CTX_get_cert_store(tls->ctx),
+					SSL_get0_peer_certificate(ssl),
+					SSL_get_peer_cert_chain(ssl)) == 1 &&
+		    X509_STORE_CTX_set_default(check, "ssl_client") == 1;
+
+	if (good) {
+		X509_VERIFY_PARAM *param = X509_STORE_CTX_get0_param(check);
+
+		X509_VERIFY_PARAM_set_auth_level(param, SSL_CTX_get_security_level(tls->ctx));
+		good = X509_VERIFY_PARAM_set1(param, SSL_CTX_get0_param(tls->ctx)) == 1 &&
+		       X509_verify_cert(check) == 1;
+	}
+	X509_STORE_CTX_free(check);
+	ERR_clear_error();
+	return good;
+}
+
+bool lb_tls_accepts_client(const struct lb_tls *tls, const SSL *ssl, const char *name)
+{
+	int mode = SSL_CTX_get_verify_mode(tls->ctx);
+
+	if (mode == SSL_VERIFY_NONE || tls_asks_the_same(tls, ssl, name))
+		return true;
+	return SSL_get0_peer_certificate(ssl) ? tls_verify_again(tls, ssl)
+					      : !(mode & SSL_VERIFY_FAIL_IF_NO_PEER_CERT);
 }
 
 int lb_tls_give_ticket(SSL *ssl)

@@ -47,6 +47,12 @@ int lb_tls_bind_to_name(const struct lb_tls *tls, SSL *ssl, const char *name);
 /* Whether <tls> is known to accept every client whose certificate, or none, <than> accepts. */
 bool lb_tls_asks_no_more(const struct lb_tls *tls, const struct lb_tls *than);
 /*
+ * Whether <tls> accepts the client of <ssl>, whose handshake with another context is over. <name>
+ * is that of lb_tls_bind_to_name(), or "". A resumed session may lack the client's intermediate
+ * certificates. It is then accepted only if the files of authorities are the same as before.
+ */
+bool lb_tls_accepts_client(const struct lb_tls *tls, const SSL *ssl, const char *name);
+/*
  * Sends the client its session ticket, unless it already has one. To be called after the handshake,
  * before anything is written. Returns 1 when done. Otherwise returns what SSL_do_handshake() did:
  * the call has to be repeated, or has failed.

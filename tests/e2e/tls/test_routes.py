@@ -10,11 +10,14 @@ import ssl
 import struct
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
 
-from lbtest import hello, lane as lanes, takeover, tls
+from lbtest import dns, hello, lane as lanes, takeover, tls
 from lbtest.backends import Backend
+from lbtest.certs import Authority
 from lbtest.daemon import rule
 from lbtest.net import BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
@@ -451,6 +454,119 @@ def test_a_queued_client_gets_no_backend_that_came_with_other_routes(net, daemon
             wait_for_clients(d, 2)
             reload(d, routes("B", **new))
             assert greeting(second) == ("-" if new else "B")
+
+
+ONE_BY_ONE = {"backend_connection_limit": 1, "queue": {"max": 9, "timeout_ms": 60000}}
+
+
+def wait_for_queue(d):
+    wait_until(lambda: d.metric("l4lb_queue_length") == 1, 5, "it waits")
+
+
+@pytest.fixture(scope="module")
+def other_ca(tmp_path_factory):
+    return Authority(tmp_path_factory.mktemp("other"), "other authority")
+
+
+@pytest.mark.parametrize("change", ["ca", "client_ca", "client_crl", "other_ca", "revoked"])
+def test_a_queued_client_gets_a_new_backend_if_renewed_files_accept_it(
+        net, daemon, backends, ca, other_ca, pair, tmp_path, change):
+    own, both = ca.issue("client", usage="clientAuth"), tmp_path / "both.pem"
+    both.write_text(ca.cert.read_text() + other_ca.cert.read_text())
+    if change == "revoked":
+        ca.revoke(own)
+
+    def keys(trusts=ca.cert, **more):
+        return {"tls": {**pair.config(), "client_ca": str(ca.cert), **more}, **ONE_BY_ONE,
+                "backend_tls": {"ca": str(trusts), "name": "a.example"}}
+
+    new = {"ca": keys(both), "client_ca": keys(client_ca=str(both)),
+           "other_ca": keys(client_ca=str(other_ca.cert))}.get(change)
+    context = tls.client_context(ca.cert, own)
+    with daemon(config("T", **keys())) as d, tls.connect(net, AT, context, "a.example") as first:
+        assert greeting(first) == "T"
+        with tls.connect(net, AT, context, "a.example") as second:
+            wait_for_queue(d)
+            reload(d, config("U", **(new or keys(client_crl=str(ca.crl())))))
+            assert greeting(second) == ("-" if change in ("other_ca", "revoked") else "U")
+
+
+@pytest.mark.parametrize("kind", ["passed", "terminated", "decrypted"])
+@pytest.mark.parametrize("refused", ["b.example", "a.example"])
+def test_a_queued_client_gets_a_new_backend_if_its_route_is_still_its_own(
+        net, daemon, backends, ca, pair, kind, refused):
+    old, new = "TU" if kind == "passed" else "AB"
+    keys = {"tls": OFF if kind == "passed" else pair.config(), **ONE_BY_ONE}
+    own = {"name": "own", "names": ["a.example"]}
+    own |= {"first_bytes": ["GET "]} if kind == "decrypted" else {}
+    with daemon(config(None, routes=[to(old, **own)], **keys)) as d, \
+            tls.connect(net, AT, tls.client_context(ca.cert), "a.example") as first, \
+            ThreadPoolExecutor() as pool:
+        first.sendall(b"GET /")
+        assert greeting(first, b"GET /") == old
+        second = pool.submit(where_tls, net, tls.client_context(ca.cert), "a.example", b"GET /")
+        wait_for_queue(d)
+        reload(d, config(None, **keys, routes=[{"name": "no", "names": [refused], "refuse": True},
+                                               to(new, **own)]))
+        assert second.result() == ("-" if refused == "a.example" else new)
+
+
+def test_a_queued_client_follows_a_name_whatever_its_terms(net, daemon, backends, pair):
+    zone = dns.Zone(net, {"b.test": [("A", 0, BACKEND_ADDR[4])]})
+    keys = {"backends": [f"b.test:{BACK}"], **ONE_BY_ONE,
+            "resolve": {"server": dns.SERVER, "family": "ipv4", "interval_ms": 1000}}
+    old, new = config(), config(tls=pair.config())
+    for one in (old, new):
+        one["rules"][0].update(keys)
+    with closing(zone), dns.addresses(net, "10.81.1.3"), daemon(old) as d, \
+            closing(Backend(net, BACK, lambda c, _: c.sendall(b"N"), "10.81.1.3")), \
+            open_plain(net) as first:
+        assert greeting(first) == "A"
+        with open_plain(net) as second:
+            wait_for_queue(d)
+            reload(d, new)
+            zone.records["b.test"] = [("A", 0, "10.81.1.3")]
+            assert greeting(second) == "N"
+
+
+def test_a_queued_client_waits_on_for_the_backend_that_stays(net, daemon, backends, pair):
+    keys = {"timeouts": {"connect_ms": 100}, **ONE_BY_ONE}
+    new = config("A", tls=pair.config(), **keys)
+    new["rules"][0]["backends"].append(addr("D"))
+    with daemon(config(**keys)) as d, open_plain(net) as first:
+        assert greeting(first) == "D"
+        with open_plain(net) as second:
+            wait_for_queue(d)
+            reload(d, new)
+            time.sleep(0.5)  # several rounds, each of which offers it the new backend
+            first.close()
+            assert greeting(second) == "D"
+
+
+def test_no_client_is_refused_while_reloads_change_routes_and_backends(net, daemon, backends):
+    def knock():
+        while not done.is_set():
+            met.append(where(net))
+
+    rounds = [config(letter, routes=[{"name": "no", "clients": [client], "refuse": True}])
+              for letter, client in zip("AB", ["192.0.2.1", "192.0.2.2"])]
+    for letter, one in zip("AB", rounds):
+        # Further rules make a reload take longer.
+        one["rules"] += [rule(f"x{n}", f"127.0.0.1:{20000 + n}", [addr(letter)])
+                         for n in range(100)]
+    met, done = [], threading.Event()
+    with daemon(rounds[1]) as d, ThreadPoolExecutor() as pool:
+        crowd = [pool.submit(knock) for _ in range(3)]
+        try:
+            for i in [0, 1] * 8:
+                reload(d, rounds[i])
+                seen = len(met)
+                wait_until(lambda: "AB"[i] in met[seen:], 10, "clients come")
+        finally:
+            done.set()
+        for one in crowd:
+            one.result()
+    assert set(met) == {"A", "B"}
 
 
 @pytest.mark.parametrize("acceleration", ["relay", "auto"])

@@ -52,6 +52,7 @@ static void connect_backend_set(struct lb_session *s, struct lb_backend *b)
 {
 	s->backend = b;
 	s->tries++;
+	s->passed_over = false;
 	s->plan.probes = lb_backend_probation(b);
 	s->try_ns = lb_loop_now_ns(s->env->carrier.loop);
 	lb_backend_count_connection(b);
@@ -222,6 +223,7 @@ static enum lb_step connect_wait_for_room(struct lb_session *s, const struct lb_
 	if (err)
 		return LB_STEP_CLOSE;
 	s->waiting = true;
+	s->passed_over = false;
 	/* A session that has left the queue for a try in vain goes on with the same wait. */
 	if (s->wait_until_ms <= now_ms)
 		s->wait_until_ms = now_ms + (queue->timeout_ms ?: ENDLESS_MS);
@@ -290,10 +292,17 @@ static enum lb_step connect_pass_over(struct lb_session *s, struct lb_backend *b
  */
 static enum lb_step connect_try_backend(struct lb_session *s, struct lb_backend *b, uint64_t ms)
 {
+	enum lb_terms_verdict verdict = lb_terms_judge(s, b);
 	int err;
 
-	if (!lb_terms_allow(s, b))
+	s->held = s->awaits_terms = verdict == LB_TERMS_CHANGING;
+	if (verdict == LB_TERMS_OUTDATED)
 		return connect_pass_over(s, b);
+	if (s->awaits_terms) {
+		s->backend = b;
+		lb_timer_start(s->env->carrier.loop, &s->timer, HELD_MS);
+		return LB_STEP_WAIT;
+	}
 	s->port_closed = s->port_silent = false;
 	connect_backend_set(s, b);
 	if (!lb_session_aim(s)) {
@@ -607,8 +616,18 @@ static enum lb_step connect_on_silence(struct lb_session *s, enum lb_silence sil
 	return connect_try_next(s);
 }
 
+static enum lb_step connect_on_terms_timeout(struct lb_session *s)
+{
+	enum lb_step step =
+		connect_try_backend(s, s->backend, s->served_by->config->timeouts.connect_ms);
+
+	return step == LB_STEP_NEXT ? connect_try_next(s) : step;
+}
+
 enum lb_step lb_connect_timeout(struct lb_session *s)
 {
+	if (s->awaits_terms)
+		return connect_on_terms_timeout(s);
 	if (s->held)
 		return connect_on_held_timeout(s);
 	if (s->waiting)

@@ -22,8 +22,6 @@
 #include <sys/param.h>
 #include <sys/socket.h>
 
-#include <openssl/ssl.h>
-
 #include "config/sni_routes.h"
 #include "rule/router.h"
 #include "tcp/session/terms.h"
@@ -319,21 +317,6 @@ enum lb_step lb_route_timeout(struct lb_session *s)
 
 /* --- after the handshake ---------------------------------------------------------------------- */
 
-/* Describes the finished handshake like a ClientHello that offers only the agreed protocol. */
-static void route_recall_hello(const struct lb_session *s, struct lb_client_hello *ret,
-			       uint8_t alpn[1 + UINT8_MAX])
-{
-	const unsigned char *agreed;
-	unsigned int len;
-
-	SSL_get0_alpn_selected(s->pair.leg[LB_LEG_CLIENT].tls.ssl, &agreed, &len);
-	*ret = (struct lb_client_hello){.alpn = alpn, .alpn_len = len ? 1 + len : 0};
-	snprintf(ret->name, sizeof(ret->name), "%s", s->sni ? s->sni : "");
-	alpn[0] = (uint8_t)len;
-	if (len)
-		memcpy(alpn + 1, agreed, len);
-}
-
 /*
  * Whether the client's handshake is good enough for <tls>, which a reload may have brought since.
  * Lets go of the context of that handshake.
@@ -371,7 +354,7 @@ static enum lb_step route_look_decrypted(struct lb_session *s, bool late)
 			       ? route_take_rule(s, router)
 			       : route_end(s, LB_REASON_TLS_FAILED, outdated);
 	s->terms = lb_router_terms(router);
-	route_recall_hello(s, &hello, alpn);
+	lb_terms_recall_hello(s, &hello, alpn);
 	routing = lb_router_find(router, &g, &route);
 	if (routing == LB_ROUTING_NEEDS_BYTES || routing == LB_ROUTING_NEEDS_HELLO)
 		return LB_STEP_WAIT;

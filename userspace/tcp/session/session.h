@@ -81,9 +81,10 @@ struct lb_session {
 	struct lb_half_close half_close;
 	enum lb_reason reason;
 	uint32_t tries;
-	uint32_t terms;     /* lb_router_terms() of the router that gave it its TLS and route */
-	uint32_t queued_ms; /* time from accept until the wait for a slot was over; 0: no wait */
-	bool awaits_slot;   /* <waiter> waits for a slot of the rule */
+	uint32_t terms;      /* lb_router_terms() of the router that gave it its TLS and route */
+	uint32_t terms_seen; /* the newest terms that it was compared with */
+	uint32_t queued_ms;  /* time from accept until the wait for a slot was over; 0: no wait */
+	bool awaits_slot;    /* <waiter> waits for a slot of the rule */
 	uint8_t stage;
 	uint8_t nat_why;       /* enum lb_why: why the connection is not on the path `nat` */
 	bool nat_unanswered;   /* the path `nat` got no answer from the backend of this try */
@@ -92,7 +93,8 @@ struct lb_session {
 	bool routed;           /* the rule had routes when the session began */
 	bool routes_decrypted; /* its route is selected after the TLS handshake */
 	bool offers_alpn;      /* the route stage has read a ClientHello that offers protocols */
-	bool passed_over;      /* it has given back a backend that its terms do not allow */
+	bool passed_over;      /* it has given back a backend, and not tried or waited since */
+	bool awaits_terms;     /* it is <held> until a reload has exchanged the router */
 	bool name_refused;     /* the last handshake with a backend failed for the client's name */
 	bool rechecked;
 	bool stalled; /* already counted against its backend as stalled */

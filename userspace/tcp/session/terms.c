@@ -5,6 +5,13 @@
  */
 #include "tcp/session/terms.h"
 
+#include <errno.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/param.h>
+#include <sys/socket.h>
+
+#include "config/sni_routes.h"
 #include "tcp/sockets/tls_relay.h"
 #include "tls/backend.h"
 #include "tls/tls.h"
@@ -56,9 +63,100 @@ void lb_terms_renew(struct lb_session *s)
 	lb_terms_take_rule(s, router);
 }
 
-bool lb_terms_allow(const struct lb_session *s, const struct lb_backend *b)
+void lb_terms_recall_hello(const struct lb_session *s, struct lb_client_hello *ret,
+			   uint8_t alpn[1 + UINT8_MAX])
 {
-	return __atomic_load_n(&b->terms, __ATOMIC_RELAXED) <= s->terms;
+	const unsigned char *agreed;
+	unsigned int len;
+
+	SSL_get0_alpn_selected(s->pair.leg[LB_LEG_CLIENT].tls.ssl, &agreed, &len);
+	*ret = (struct lb_client_hello){.alpn = alpn, .alpn_len = len ? 1 + len : 0};
+	snprintf(ret->name, sizeof(ret->name), "%s", s->sni ? s->sni : "");
+	alpn[0] = (uint8_t)len;
+	if (len)
+		memcpy(alpn + 1, agreed, len);
+}
+
+/* Returns the route for <g>. NULL: there is none, or the client's data leave it open. */
+static const struct lb_route_choice *terms_find(const struct lb_router *router,
+						const struct lb_greeting *g)
+{
+	const struct lb_route_choice *route;
+
+	if (!g->hello && !lb_config_routes_by_order(lb_router_config(router)))
+		return NULL;
+	return lb_router_find(router, g, &route) == LB_ROUTING_FOUND ? route : NULL;
+}
+
+static const struct lb_route_choice *terms_route_by_handshake(const struct lb_session *s,
+							      const struct lb_router *router)
+{
+	const struct lb_direction *dir = &s->pair.dir[LB_LEG_CLIENT];
+	struct lb_client_hello hello;
+	uint8_t alpn[1 + UINT8_MAX];
+	const struct lb_greeting g = {.client = &s->client,
+				      .hello = &hello,
+				      .data = (const uint8_t *)dir->held,
+				      .len = dir->held_end,
+				      .decrypted = s->routes_decrypted};
+
+	lb_terms_recall_hello(s, &hello, alpn);
+	/* Without routes, the session has not kept the client's name. */
+	return s->routed ? terms_find(router, &g) : NULL;
+}
+
+/* Without a handshake, all that the client has sent is still in its socket. */
+static const struct lb_route_choice *terms_route_by_socket(const struct lb_session *s,
+							   const struct lb_router *router)
+{
+	uint8_t *data = (uint8_t *)s->env->carrier.scratch, first[LB_GREETING_BYTES];
+	ssize_t n =
+		recv(s->pair.leg[LB_LEG_CLIENT].watch.fd, data, LB_CLIENT_HELLO_WIRE_MAX, MSG_PEEK);
+	size_t len = n > 0 ? (size_t)n : 0, need;
+	struct lb_greeting g = {
+		.client = &s->client, .data = first, .len = MIN(len, sizeof(first))};
+	struct lb_client_hello hello;
+	int err;
+
+	memcpy(first, data, g.len);
+	err = lb_client_hello_read(data, len, &hello, &need);
+	g.hello = err ? NULL : &hello;
+	g.may_be_hello = err == -EAGAIN;
+	return terms_find(router, &g);
+}
+
+/* Gives the session the terms of <router>, if these would have led its client to the same place. */
+static void terms_catch_up(struct lb_session *s, const struct lb_router *router)
+{
+	const SSL *ssl = s->pair.leg[LB_LEG_CLIENT].tls.ssl;
+	const struct lb_route_choice *now = lb_router_choice(router, s->rule);
+
+	s->terms_seen = lb_router_terms(router);
+	if (lb_router_has_routes(router))
+		now = ssl ? terms_route_by_handshake(s, router) : terms_route_by_socket(s, router);
+	if (!now || now->rule != s->served_by || !now->tls != !ssl ||
+	    !now->backend_tls != !s->backend_tls ||
+	    (ssl && !lb_tls_accepts_client(now->tls, ssl, s->sni ? s->sni : "")))
+		return;
+	s->terms = s->terms_seen;
+	lb_backend_tls_free(&s->backend_tls);
+	if (now->backend_tls)
+		s->backend_tls = lb_backend_tls_hold(now->backend_tls);
+}
+
+enum lb_terms_verdict lb_terms_judge(struct lb_session *s, const struct lb_backend *b)
+{
+	uint32_t asked = __atomic_load_n(&b->entry->terms, __ATOMIC_RELAXED);
+	const struct lb_router *router;
+
+	if (asked <= s->terms)
+		return LB_TERMS_GOOD;
+	router = lb_terms_router(s);
+	if (lb_router_terms(router) < asked)
+		return LB_TERMS_CHANGING;
+	if (lb_router_terms(router) != s->terms_seen)
+		terms_catch_up(s, router);
+	return asked <= s->terms ? LB_TERMS_GOOD : LB_TERMS_OUTDATED;
 }
 
 static void terms_renew_backend_tls(struct lb_session *s)

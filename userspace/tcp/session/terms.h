@@ -6,13 +6,20 @@
  *
  * Nor may a client get the terms of one configuration and a backend of another. A reload changes
  * the backends first and the router last, so new terms never meet an old backend. A session with
- * old terms passes over the backends that came with newer ones.
+ * old terms that is offered a backend with newer ones takes these over, if its client meets them.
+ * Otherwise it passes over that backend.
  */
 #ifndef LB_TCP_SESSION_TERMS_H
 #define LB_TCP_SESSION_TERMS_H
 
 #include "rule/router.h"
 #include "tcp/session/session.h"
+
+enum lb_terms_verdict {
+	LB_TERMS_GOOD,
+	LB_TERMS_OUTDATED,
+	LB_TERMS_CHANGING, /* a reload has added the backend, and is about to exchange the router */
+};
 
 /* Returns the rule's router. A reload frees it only after the current event-loop iteration. */
 static inline const struct lb_router *lb_terms_router(const struct lb_session *s)
@@ -38,8 +45,11 @@ void lb_terms_take_rule(struct lb_session *s, const struct lb_router *router);
  * no routes.
  */
 void lb_terms_renew(struct lb_session *s);
-/* Whether the session's terms are good for <b>. */
-bool lb_terms_allow(const struct lb_session *s, const struct lb_backend *b);
+/* Describes the finished handshake like a ClientHello that offers only the agreed protocol. */
+void lb_terms_recall_hello(const struct lb_session *s, struct lb_client_hello *ret,
+			   uint8_t alpn[1 + UINT8_MAX]);
+/* Whether the session may connect to <b>. It may get newer terms for that. */
+enum lb_terms_verdict lb_terms_judge(struct lb_session *s, const struct lb_backend *b);
 /*
  * The session has connected to its backend. Meanwhile a reload may have brought same_host_bypass
  * into force for one of the two connections, or changed which certificates of backends to trust.
