@@ -11,7 +11,7 @@ import struct
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
 
@@ -19,7 +19,7 @@ from lbtest import dns, hello, lane as lanes, takeover, tls
 from lbtest.backends import Backend
 from lbtest.certs import Authority
 from lbtest.daemon import rule
-from lbtest.net import BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB_ADDR
+from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 from lbtest.reloading import reload
 from lbtest.talk import Talk, assert_receives
@@ -567,6 +567,20 @@ def test_no_client_is_refused_while_reloads_change_routes_and_backends(net, daem
         for one in crowd:
             one.result()
     assert set(met) == {"A", "B"}
+
+
+@pytest.mark.parametrize("stays", [False, True], ids=["removed", "stays"])
+def test_a_removed_backend_gets_no_header_that_came_with_its_successor(net, daemon, backends,
+                                                                       stays):
+    keys = {"timeouts": {"connect_ms": 60000}}
+    drops = "chain c { type filter hook input priority 0; tcp flags syn drop; };"
+    with daemon(config(**keys)) as d, ExitStack() as stack:
+        with net.nft(BACKEND, drops):
+            c = stack.enter_context(open_plain(net))
+            wait_until(lambda: d.metric("l4lb_backend_connections_total") == 1, 5, "it connects")
+            reload(d, config("D" if stays else "A", proxy_protocol="v1", **keys))
+        c.sendall(b"plain")
+        assert greeting(c, b"PROXY" if stays else b"plain") == "D"
 
 
 @pytest.mark.parametrize("acceleration", ["relay", "auto"])

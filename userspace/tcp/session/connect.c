@@ -53,6 +53,7 @@ static void connect_backend_set(struct lb_session *s, struct lb_backend *b)
 	s->backend = b;
 	s->tries++;
 	s->passed_over = false;
+	lb_terms_renew_header(s);
 	s->plan.probes = lb_backend_probation(b);
 	s->try_ns = lb_loop_now_ns(s->env->carrier.loop);
 	lb_backend_count_connection(b);
@@ -475,6 +476,7 @@ enum lb_step lb_connect_enter(struct lb_session *s)
 {
 	s->reason = LB_REASON_NO_BACKEND;
 	lb_connect_source_enter(s);
+	lb_terms_renew_header(s);
 	lb_slots_hold_sticky(&s->slots, &s->client, NULL);
 	if (s->sticky && !s->plan.searches)
 		lb_sticky_connects(s->sticky);
@@ -540,6 +542,7 @@ enum lb_step lb_connect_event(struct lb_session *s, unsigned int leg, uint32_t e
 	lb_account_connected(&s->env->account, s->served_by, s->backend,
 			     (s->connected_ns - s->try_ns) / 1000);
 	lb_connect_source_connected(s);
+	lb_terms_renew_header(s);
 	lb_carrier_note_backend(&s->pair, &s->backend->addr);
 	if (s->env->limits->nat && !backend->is_unix)
 		lb_nat_lease_earn(s->env->limits->nat, s->backend,

@@ -178,7 +178,7 @@ static size_t proxy_write_header(const struct lb_session *s, uint8_t buf[LB_PROX
 	}
 
 	lb_addr_unmap(&header.source);
-	return lb_proxy_protocol_write(s->served_by->config->proxy_protocol, &header, buf);
+	return lb_proxy_protocol_write(s->header_out, &header, buf);
 }
 
 /*
@@ -209,7 +209,7 @@ enum lb_step lb_proxy_protocol_out_enter(struct lb_session *s)
 {
 	const struct lb_rule_config *config = s->served_by->config;
 
-	if (config->proxy_protocol == LB_PROXY_PROTOCOL_OFF)
+	if (s->header_out == LB_PROXY_PROTOCOL_OFF)
 		return LB_STEP_NEXT;
 	lb_timer_start(s->env->carrier.loop, &s->timer, config->timeouts.connect_ms);
 	return proxy_say(s);

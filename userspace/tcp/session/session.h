@@ -86,6 +86,7 @@ struct lb_session {
 	uint32_t queued_ms;  /* time from accept until the wait for a slot was over; 0: no wait */
 	bool awaits_slot;    /* <waiter> waits for a slot of the rule */
 	uint8_t stage;
+	uint8_t header_out;    /* enum lb_proxy_protocol: what its backend expects */
 	uint8_t nat_why;       /* enum lb_why: why the connection is not on the path `nat` */
 	bool nat_unanswered;   /* the path `nat` got no answer from the backend of this try */
 	bool has_token;        /* see lb_session_new() */

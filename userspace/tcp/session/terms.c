@@ -159,13 +159,25 @@ enum lb_terms_verdict lb_terms_judge(struct lb_session *s, const struct lb_backe
 	return asked <= s->terms ? LB_TERMS_GOOD : LB_TERMS_OUTDATED;
 }
 
+static bool terms_backend_has_left(const struct lb_session *s)
+{
+	return __atomic_load_n(&s->backend->out, __ATOMIC_RELAXED) & LB_BACKEND_LEFT;
+}
+
+void lb_terms_renew_header(struct lb_session *s)
+{
+	enum lb_proxy_protocol newest = s->served_by->config->proxy_protocol;
+
+	if (!s->backend || !terms_backend_has_left(s))
+		s->header_out = (uint8_t)newest;
+}
+
 static void terms_renew_backend_tls(struct lb_session *s)
 {
 	const struct lb_route_choice *newest = lb_router_choice(lb_terms_router(s), s->served_by);
 
 	/* The new settings are not meant for a backend that the reload has removed. */
-	if (!newest || !newest->backend_tls ||
-	    __atomic_load_n(&s->backend->out, __ATOMIC_RELAXED) & LB_BACKEND_LEFT)
+	if (!newest || !newest->backend_tls || terms_backend_has_left(s))
 		return;
 	lb_backend_tls_free(&s->backend_tls);
 	s->backend_tls = lb_backend_tls_hold(newest->backend_tls);

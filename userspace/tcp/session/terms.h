@@ -50,6 +50,8 @@ void lb_terms_recall_hello(const struct lb_session *s, struct lb_client_hello *r
 			   uint8_t alpn[1 + UINT8_MAX]);
 /* Whether the session may connect to <b>. It may get newer terms for that. */
 enum lb_terms_verdict lb_terms_judge(struct lb_session *s, const struct lb_backend *b);
+/* Notes the rule's `proxy_protocol`, unless a reload has removed the session's backend. */
+void lb_terms_renew_header(struct lb_session *s);
 /*
  * The session has connected to its backend. Meanwhile a reload may have brought same_host_bypass
  * into force for one of the two connections, or changed which certificates of backends to trust.

@@ -37,7 +37,7 @@ static int setup(void **state)
 	assert_int_equal(lb_prefix_parse("203.0.113.0/24", &fx.trusted), 0);
 	fx.config.accept_proxy_protocol = &fx.trusted;
 	fx.config.accept_proxy_protocol_count = 1;
-	fx.config.proxy_protocol = LB_PROXY_PROTOCOL_V1;
+	fx.s.header_out = LB_PROXY_PROTOCOL_V1;
 	fx.config.timeouts.handshake_ms = fx.config.timeouts.connect_ms = 1000;
 	fx.rule.config = &fx.config;
 	assert_int_equal(lb_router_new(&fx.rule.router, &fx.config,
@@ -178,7 +178,7 @@ static void the_backend_is_told_first(void **state)
 
 static void nothing_is_said_when_nothing_is_asked_for(void **state)
 {
-	fx.config.proxy_protocol = LB_PROXY_PROTOCOL_OFF;
+	fx.s.header_out = LB_PROXY_PROTOCOL_OFF;
 	assert_int_equal(lb_proxy_protocol_out_enter(&fx.s), LB_STEP_NEXT);
 	assert_backend_got(0, "");
 }
