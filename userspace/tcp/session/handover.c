@@ -337,6 +337,7 @@ static int handover_resume_waiter(struct lb_flow_env *env, const struct lb_rule 
 				  struct lb_handover **ph)
 {
 	struct lb_handover *h = *ph;
+	enum lb_reason reason;
 	struct lb_session *s;
 	int err = lb_session_restore_waiter(&s, env, rule, &h->client, h->leg[LB_LEG_CLIENT].fd);
 
@@ -345,8 +346,8 @@ static int handover_resume_waiter(struct lb_flow_env *env, const struct lb_rule 
 	handover_fill_waiter(s, h);
 	h->leg[LB_LEG_CLIENT].fd = -1;
 	lb_handover_forget(ph);
-	if (lb_is_banned(s->rule->bans, s->rule, &s->client))
-		lb_session_close(s, LB_REASON_BANNED, false);
+	if (lb_rule_refuses(s->rule, &s->client, &reason))
+		lb_session_close(s, reason, false);
 	else
 		lb_session_resume(s);
 	return 0;
