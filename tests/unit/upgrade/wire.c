@@ -13,6 +13,8 @@
 #include <cmocka.h>
 
 #include "base/cleanup.h"
+#include "tcp/session/handover.h"
+#include "upgrade/waiters.h"
 
 static int ends[2];
 static struct lb_takeover_message m;
@@ -211,6 +213,31 @@ static void who_speaks_otherwise_or_is_another_one_is_refused(void **state)
 			    "it is instance 'a', not ''");
 }
 
+static void a_malformed_waiter_is_refused_and_leaks_no_descriptor(void **state)
+{
+	const struct lb_takeover_waiter good = {.until_ms = 1, .client.sa.sa_family = AF_INET};
+	struct lb_takeover_waiter all[] = {good, good, good, good, good, good};
+	int before = count_fds();
+
+	all[1].until_ms = 0;
+	all[2].accept_ns = UINT64_MAX;
+	all[3].client.sa.sa_family = AF_UNIX;
+	all[4].destination.sa.sa_family = AF_UNIX;
+	memset(all[5].rule.name, 'x', sizeof(all[5].rule.name));
+	for (size_t i = 0; i < LB_ARRAY_SIZE(all); i++) {
+		struct lb_handover *h = NULL;
+
+		assert_int_equal(lb_takeover_send(ends[0], LB_TAKEOVER_WAITER, &all[i],
+						  sizeof(good), ends, 1),
+				 0);
+		assert_int_equal(lb_takeover_recv(ends[1], &m), 0);
+		assert_int_equal(lb_takeover_waiter_read(&m, &h), i ? -EPROTO : 0);
+		lb_handover_forget(&h);
+		lb_takeover_message_fini(&m);
+		assert_int_equal(count_fds(), before);
+	}
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
@@ -223,6 +250,7 @@ int main(void)
 		TEST(a_text_ends_where_its_message_does),
 		TEST(a_greeting_without_an_end_or_a_process_is_none),
 		TEST(who_speaks_otherwise_or_is_another_one_is_refused),
+		TEST(a_malformed_waiter_is_refused_and_leaks_no_descriptor),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
