@@ -81,22 +81,13 @@ void lb_stop_drain(struct lb_service *s)
 	lb_drains_all(lb_backends_drains(s->backends));
 }
 
-/* Returns when the flows of a rule with the timeouts <t> are cut. */
-static uint64_t stop_deadline(const struct lb_service *s, const struct lb_timeouts_config *t)
-{
-	uint64_t upgrade_ms = t->upgrade_drain_ms ?: t->drain_ms;
-
-	return MIN(s->stop_ms ? s->stop_ms + t->drain_ms : UINT64_MAX,
-		   s->left_ms ? s->left_ms + upgrade_ms : UINT64_MAX);
-}
-
 uint64_t lb_stop_deadline(const struct lb_service *s)
 {
 	uint64_t last = 0;
 
 	for (size_t r = 0; r < s->rules_count; r++)
 		if (s->rules[r].config)
-			last = MAX(last, stop_deadline(s, &s->rules[r].config->timeouts));
+			last = MAX(last, lb_service_cut_ms(s, &s->rules[r]));
 	return last;
 }
 
@@ -108,7 +99,7 @@ uint64_t lb_stop_drain_step(struct lb_service *s)
 	/* While another daemon may be about to take over the grafts, they cannot be cut. */
 	for (size_t r = 0; r < s->rules_count && (s->left_ms || !s->released); r++) {
 		if (!s->rules[r].config || s->states[r].cut ||
-		    lb_clock_ms() < stop_deadline(s, &s->rules[r].config->timeouts))
+		    lb_clock_ms() < lb_service_cut_ms(s, &s->rules[r]))
 			continue;
 		s->states[r].cut =
 			lb_drains_end_rule(lb_backends_drains(s->backends), &s->rules[r]);

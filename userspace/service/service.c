@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 #include <unistd.h>
 
 #include "account/access_log.h"
@@ -353,6 +354,15 @@ uint64_t lb_service_awaited_flows(const struct lb_service *s)
 	const struct lb_udp *udp = lb_service_udp(s);
 
 	return service_tcp_flows(s) + (udp ? lb_udp_report(udp).awaited : 0);
+}
+
+uint64_t lb_service_cut_ms(const struct lb_service *s, const struct lb_rule *rule)
+{
+	const struct lb_timeouts_config *t = &rule->config->timeouts;
+	uint64_t upgrade_ms = t->upgrade_drain_ms ?: t->drain_ms;
+
+	return MIN(s->stop_ms ? s->stop_ms + t->drain_ms : UINT64_MAX,
+		   s->left_ms ? s->left_ms + upgrade_ms : UINT64_MAX);
 }
 
 /* --- another daemon takes over ---------------------------------------------------------------- */

@@ -25,6 +25,7 @@
 
 struct lb_cluster;
 struct lb_nat;
+struct lb_rule;
 struct lb_service;
 struct lb_udp;
 struct lb_xdp;
@@ -114,6 +115,8 @@ struct lb_counters *lb_service_collect(struct lb_service *s);
 uint64_t lb_service_flows(const struct lb_service *s);
 /* The same without the UDP flows that a stop serves, but does not wait for. */
 uint64_t lb_service_awaited_flows(const struct lb_service *s);
+/* Returns when the drain cuts the flows of <rule>, by lb_clock_ms(). UINT64_MAX: no drain runs. */
+uint64_t lb_service_cut_ms(const struct lb_service *s, const struct lb_rule *rule);
 /*
  * Returns the number of flows that the flow table keeps: grafts, and flows on the path `nat` after
  * their first second.

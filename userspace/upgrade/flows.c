@@ -267,7 +267,7 @@ struct round {
 
 static bool takeover_flows_is_waiter(struct lb_takeover_flows *f, const struct lb_session *s)
 {
-	return lb_handover_is_waiter(s) && takeover_flows_wants(f, s) &&
+	return !f->over && lb_handover_is_waiter(s) && takeover_flows_wants(f, s) &&
 	       !takeover_flows_is_refused(f, s->rule->id);
 }
 
@@ -281,7 +281,7 @@ static bool takeover_flows_survey(void *arg, const struct lb_session *s)
 	r->has_opening |= !s->carrying;
 	r->has_waiters |= waits;
 	r->has_late |= late;
-	lb_takeover_waiters_note(r->f->waiters, s, stays || late);
+	lb_takeover_waiters_note(r->f->waiters, s, stays || late, waits);
 	return false;
 }
 
@@ -351,7 +351,7 @@ static bool takeover_flows_move_waiters(struct lb_takeover_flows *f)
 	/* If the other daemon ends so early, it has failed, and its flows need no slots. */
 	if (!r.is_patient || poll(&(struct pollfd){.fd = f->fd, .events = POLLRDHUP}, 1, 0) <= 0)
 		takeover_flows_collect(&r, takeover_flows_survey);
-	if (r.has_waiters && !f->over)
+	if (r.has_waiters)
 		takeover_flows_collect(&r, takeover_flows_wants_waiter);
 	takeover_flows_send_waiters(&r);
 	/* The waiters of the previous daemon come after its flows. */

@@ -3,6 +3,7 @@
 #include "upgrade/waiters.h"
 
 #include <string.h>
+#include <sys/param.h>
 
 #include "base/array.h"
 #include "base/cleanup.h"
@@ -13,11 +14,15 @@
 #include "tcp/session/session.h"
 #include "upgrade/wire.h"
 
+/* Every waiter is overdue so long after the takeover. */
+#define OVERDUE_MS 15000u
+
 /* What a survey has found for a rule or a route. */
 enum {
 	HAS_BACKEND = 1, /* a session has one of its backends */
 	HAS_SLOT = 2,    /* a session has a slot in the rule's limit */
-	ASKS = 4,        /* a session of the rule is not connected yet */
+	WAITS = 4,       /* a session of the rule is in a queue */
+	STARVES = 8,     /* such a session is overdue, and cannot move */
 };
 
 /* A shared limit in which the survey has found something. */
@@ -32,6 +37,7 @@ struct lb_takeover_waiters {
 	size_t kept_count;
 	struct shared *shared;
 	size_t shared_count;
+	uint64_t now_ms; /* when the survey began */
 	uint8_t found[]; /* by the index of the rule */
 };
 
@@ -75,17 +81,28 @@ static uint8_t waiters_found_around(const struct lb_takeover_waiters *w, const s
 	return found;
 }
 
+/* Whether <s> has used half of the time between the takeover and the end of its wait. */
+static bool waiters_is_overdue(const struct lb_takeover_waiters *w, const struct lb_session *s)
+{
+	uint64_t cut_ms =
+		MIN(lb_service_cut_ms(w->s, s->rule), lb_service_cut_ms(w->s, s->served_by));
+	uint64_t waited_ms = w->now_ms - w->s->left_ms;
+
+	return waited_ms >= OVERDUE_MS || w->now_ms + waited_ms >= MIN(cut_ms, s->wait_until_ms);
+}
+
 void lb_takeover_waiters_begin(struct lb_takeover_waiters *w)
 {
+	w->now_ms = lb_clock_ms();
 	memset(w->found, 0, w->s->rules_count);
 	w->shared_count = 0;
 }
 
 void lb_takeover_waiters_note(struct lb_takeover_waiters *w, const struct lb_session *s,
-			      bool counts)
+			      bool counts, bool can_move)
 {
-	if (!s->carrying)
-		waiters_mark(w, s->rule, ASKS);
+	if (s->waiting || s->awaits_slot)
+		waiters_mark(w, s->rule, !can_move && waiters_is_overdue(w, s) ? STARVES : WAITS);
 	if (counts && s->backend)
 		w->found[s->served_by->index] |= HAS_BACKEND;
 	if (counts && (s->backend || s->has_rule_slot))
@@ -96,6 +113,8 @@ bool lb_takeover_waiters_may_move(const struct lb_takeover_waiters *w, const str
 {
 	uint32_t own_max = s->rule->config->max_connections;
 
+	if (waiters_is_overdue(w, s))
+		return true;
 	if (s->waiting)
 		return !(w->found[s->served_by->index] & HAS_BACKEND);
 	/* While the rule's own limit is full, the slots of other rules are of no use. */
@@ -115,7 +134,9 @@ void lb_takeover_waiters_keep(struct lb_takeover_waiters *w, struct lb_flow_slot
 void lb_takeover_waiters_release(struct lb_takeover_waiters *w)
 {
 	for (size_t i = w->kept_count; i--;) {
-		if (waiters_found_around(w, lb_rule_whole(w->kept[i].rule)) & ASKS)
+		uint8_t found = waiters_found_around(w, lb_rule_whole(w->kept[i].rule));
+
+		if (found & WAITS && !(found & STARVES))
 			continue;
 		lb_slots_release(&w->kept[i], NULL);
 		w->kept[i] = w->kept[--w->kept_count];

@@ -3,9 +3,12 @@
  * Keeps the connection limits for waiters, the clients in queues, while flows go to another daemon.
  * Neither daemon counts the flows of the other one, so there are two rules:
  *
- * - A flow that has moved keeps its slots here, as long as a client here may ask for them.
+ * - A flow that has moved keeps its slots here, as long as a client here waits for them.
  * - A waiter moves when no session here has a slot in the limit that it waits for. The other
  *   daemon then counts all flows of that limit. Until then, it can only get a slot that is free.
+ *
+ * This daemon never learns that a moved flow has ended, so these rules could starve a waiter while
+ * slots are free. They end for a waiter that is overdue: it moves, or else gets the kept slots.
  *
  * For flows.c. Main thread, unless a comment says otherwise.
  */
@@ -32,14 +35,14 @@ void lb_takeover_waiters_keep(struct lb_takeover_waiters *w, struct lb_flow_slot
 /* Begins a survey of the sessions, whose result the functions below use. */
 void lb_takeover_waiters_begin(struct lb_takeover_waiters *w);
 /*
- * Adds <s> to the survey. <counts>: its slots keep waiters here. The worker's thread, while the
- * main thread waits.
+ * Adds <s> to the survey. <counts>: its slots keep waiters here. <can_move>: it is a waiter that
+ * the other daemon would take. The worker's thread, while the main thread waits.
  */
 void lb_takeover_waiters_note(struct lb_takeover_waiters *w, const struct lb_session *s,
-			      bool counts);
+			      bool counts, bool can_move);
 /* Whether the waiter <s> may move. Threads as above. */
 bool lb_takeover_waiters_may_move(const struct lb_takeover_waiters *w, const struct lb_session *s);
-/* Gives back the kept slots that no session of the survey may ask for. */
+/* Gives back the kept slots that no session of the survey waits for, or that one must get. */
 void lb_takeover_waiters_release(struct lb_takeover_waiters *w);
 
 /* Sends the message WAITER. Returns as lb_takeover_send(). */

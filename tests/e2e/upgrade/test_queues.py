@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: MIT
 """Clients that wait in a queue during an upgrade: none is lost, and none exceeds a limit."""
 import contextlib
+import os
+import signal
 import threading
 import time
 
@@ -10,6 +12,7 @@ from lbtest import lane as lanes, tls
 from lbtest.daemon import NO_LEASE, PROGRAM
 from lbtest.nat import serve, successor  # pylint: disable=unused-import
 from lbtest.nat import LISTEN, TO, addr, nat_rule
+from lbtest.net import LB
 from lbtest.process import wait_until
 from lbtest.takeover import wait_ended
 from lbtest.tls_rule import ca, expect, pair, ping  # ca and pair are fixtures
@@ -53,7 +56,9 @@ def limited(limit, *name_and_port, **keys):
 
 
 def config(*rules):
-    return {"workers": 2, "graft": {"max_flows": 4096, **NO_LEASE}, "rules": list(rules)}
+    """Clients of two workers can overtake each other on their way from one queue to the next."""
+    workers = 1 if LIMITS["both"].items() <= rules[0].items() else 2
+    return {"workers": workers, "graft": {"max_flows": 4096, **NO_LEASE}, "rules": list(rules)}
 
 
 def queued(d):
@@ -207,6 +212,109 @@ def test_a_client_after_its_handshake_waits_in_the_old_daemon(
     wait_ended(old)
     assert backend.most == 2
     new.stop()
+
+
+@pytest.mark.parametrize("path, ends", [
+    ("relay", {"queue": {**QUEUE, "timeout_ms": 8000}}),
+    ("relay", {"timeouts": {"drain_ms": 3000}}), ("nat", {"timeouts": {"drain_ms": 3000}})],
+    ids=["timeout", "drain", "drain-nat"])
+def test_a_client_behind_a_lasting_tls_connection_moves_in_time(
+        net, daemon, successor, backend, clients, ca, pair, path, ends):
+    """The old daemon never learns that the plain connection has ended."""
+    old = daemon(config(limited("shared", acceleration=path, **ends), limited(
+        "shared", "tls", OTHER[1], tls={"enabled": True, **pair.config()}))).start()
+    lanes.skip_without(path, old)
+    plain, = clients.served(1)
+    encrypted = clients.keep(tls.connect(net, OTHER, tls.client_context(ca.cert)))
+    ping(encrypted)
+    waiting, = clients.waiting(old, 1)
+    new = successor(old).start()
+    wait_until(new.live_flows, 5, "the plain connection has moved")
+    plain.close()
+    waiting.settimeout(20)
+    expect(waiting, b"ping")
+    encrypted.unwrap().close()
+    wait_ended(old)
+    waiting.close()
+    new.stop()
+
+
+def test_a_client_that_cannot_move_gets_a_moved_slot_in_time(
+        net, daemon, successor, backend, clients):
+    removed = limited("shared", "removed", OTHER[1], timeouts={"drain_ms": 6000})
+    old = daemon(config(limited("shared"), removed)).start()
+    served = clients.served(2)
+    waiting = clients.keep(net.connect(*OTHER))
+    waiting.sendall(b"ping")
+    wait_until(lambda: queued(old), 5, "the client waits")
+    new = successor(old, config(limited("shared"))).start()
+    wait_until(lambda: len(new.live_flows()) == 2, 5, "both connections have moved")
+    serve_in_order(served, [])
+    waiting.settimeout(20)
+    expect(waiting, b"ping")
+    waiting.close()
+    wait_ended(old)
+    new.stop()
+
+
+@pytest.mark.parametrize("limit", ["backend", "rule"])
+def test_without_a_queue_moved_connections_refuse_no_client(
+        net, daemon, successor, backend, clients, limit):
+    """The last client sends its header to the old daemon when the others have moved and ended."""
+    header = b"PROXY TCP4 192.0.2.7 192.0.2.1 4711 80\r\n"
+    old = daemon(config(limited(limit, accept_proxy_protocol=["0.0.0.0/0"], queue={"max": 0},
+                                timeouts={"handshake_ms": 60000}))).start()
+    served = clients.served(2, header)
+    late = clients.keep(net.connect(*TO))
+    wait_until(lambda: len(old.live_flows()) == 3, 5, "the last client is accepted")
+    new = successor(old).start()
+    wait_until(lambda: new.ctl("status")["predecessor"]["flows"] == 1, 5, "two have moved")
+    serve_in_order(served, [])
+    late.sendall(header)
+    ping(late)
+    late.close()
+    wait_ended(old)
+    new.stop()
+
+
+@pytest.mark.parametrize("reason", ["acl_denied", "tls_failed"])
+def test_a_client_that_moves_meets_the_new_checks(
+        daemon, successor, backend, clients, pair, reason):
+    """Connections on `nat` go to the new daemon even if their rule speaks TLS there."""
+    check = {"acl_denied": {"deny_list": ["0.0.0.0/0"]},
+             "tls_failed": {"tls": {"enabled": True, **pair.config()}}}[reason]
+    old = daemon(config(limited("rule", acceleration="nat"))).start()
+    lanes.skip_without("nat", old)
+    served = clients.served(2)
+    waiting, = clients.waiting(old, 1)
+    waiting.sendall(b"ping")
+    new = follow(successor, old, config(limited("rule", acceleration="auto", **check)))
+    serve_in_order(served, [])
+    assert sorted(f["reason"] for f in new.wait_flows(3)) == sorted([reason, "done", "done"])
+    new.stop()
+
+
+def test_clients_wait_on_through_a_restart(net, folder, daemon, backend, clients):
+    """As the unit does it: the clients go to the stand-in, and from there to the next daemon."""
+    d = daemon(config(limited("both"))).start()
+    served = clients.served(2)
+    waiting = clients.waiting(d, 20)
+    (folder / "restart").mkdir()
+    stop = net.start(LB, "exec-stop", [
+        "setsid", "env", f"MAINPID={d.pid}", f"RUNTIME_DIRECTORY={folder}", PROGRAM, "--exec-stop"],
+        folder)
+    try:
+        assert stop.wait(60) == 0 and "no stand-in" not in stop.stderr, stop.stderr
+        d.wait_stopped(cut=0)
+        d.start()
+        wait_until(lambda: "stopped after" in stop.stderr, 30, lambda: stop.stderr)
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(stop.pid, signal.SIGKILL)
+    assert queued(d) == 20
+    serve_in_order(served, waiting)
+    assert backend.most == 2
+    d.stop()
 
 
 def test_clients_wait_on_after_a_failed_takeover(daemon, successor, backend, clients):

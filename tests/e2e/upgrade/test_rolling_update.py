@@ -13,7 +13,7 @@ import threading
 
 import pytest
 
-from lbtest import backends, dns, machine, takeover
+from lbtest import backends, dns, machine, takeover, tls
 from lbtest.clients import hammer, says_y
 from lbtest.net import BACKEND_ADDR, CLIENT, LB, LB_ADDR, Net
 from lbtest.pod import Pod, configuration, manifest
@@ -262,6 +262,33 @@ def test_a_pod_that_is_told_to_stop_during_its_start_does_not_take_over(pins, po
     os.kill(pod.pid, signal.SIGCONT)
     assert following.process.wait(30) == 3, following.log
     assert pod.end() == 0 and "has taken over" not in pod.log, pod.log
+
+
+def test_with_common_pins_waiting_clients_move_to_the_next_pod(net, folder, pins, pods):
+    def queued(pod):
+        found = json.loads(pod.execute(["/usr/bin/lbctl", "--json", "status"]).stdout)
+        return sum(r["queued"] for r in found["rules"])
+    start = pods("relay")
+    path = folder / "etc/layer4-lb/lb.yaml"
+    config = json.loads(path.read_text())
+    config["rules"][0].update(max_connections=1, queue={"max": 10, "timeout_ms": 60000})
+    path.write_text(json.dumps(config))
+    pod = ready(start(pins))
+    with contextlib.closing(backends.Backend(net, BACK, tls.echo)), contextlib.ExitStack() as kept:
+        clients = []
+        for _ in range(4):
+            clients.append(kept.enter_context(net.connect(LB_ADDR[4], PORT)))
+            clients[-1].sendall(b"?")
+            if len(clients) == 1:
+                assert clients[0].recv(1) == b"?"
+            wait_until(lambda: queued(pod) == len(clients) - 1, 10, "all but the first wait")
+        following = ready(start(pins))
+        assert pod.end() == 0, pod.log
+        assert queued(following) == 3
+        for served, waiting in zip(clients, clients[1:]):
+            served.close()
+            assert waiting.recv(1) == b"?"
+    assert following.end() == 0, following.log
 
 
 def test_flows_with_the_second_half_of_the_ports_outlive_a_crash(net, pins, pods):
