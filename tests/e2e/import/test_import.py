@@ -141,6 +141,18 @@ def a_client_keeps_a_server_that_restarts_and_leaves_it_at_the_last_retry(s):
     assert s.clients(2) == "AB".replace(own, "") * 2
 
 
+@story("stick_outage.cfg")
+def a_sticky_client_whose_attempts_all_fail_returns_to_its_server(s):
+    # `balance first` would give a client without an entry the server A.
+    s.servers["A"].refuse()
+    assert s.clients(1) == "B"
+    s.servers["B"].refuse()
+    assert s.clients(2) == "--"
+    s.servers["A"].listen()
+    s.servers["B"].listen()
+    assert s.clients(3) == "BBB"
+
+
 @story("sni_routes.cfg")
 def each_route_has_its_own_header_and_fails_alone(s):
     names = "MAIL.example.org", "www.example.org", "a.b.example.org", "example.org", None
