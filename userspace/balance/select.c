@@ -400,6 +400,8 @@ static struct lb_backend *select_only(const struct lb_select *sel, const struct 
 
 	if (!b || __atomic_load_n(&b->out, __ATOMIC_RELAXED) & ~ask->only.despite)
 		return NULL;
+	if (ask->sticky && sel->sticky.one_writer && lb_select_sticky_is_elsewhere(sel, ask, b))
+		return NULL;
 	return ask->only.leaves_backups && b->tier > lb_select_serving_tier(sel) ? NULL : b;
 }
 
@@ -411,9 +413,12 @@ static struct lb_backend *select_take_only(struct lb_select *sel, const struct l
 	if (!b || !select_has_capacity(sel, b) || !select_count(sel, b))
 		return NULL;
 	b->holders++;
-	/* Another connection of the client may have found a backend meanwhile. */
-	if (ask->sticky)
-		(void)lb_sticky_move(ask->sticky, 0, b);
+	if (ask->sticky) {
+		uint64_t had = __atomic_load_n(&ask->sticky->backend, __ATOMIC_ACQUIRE);
+
+		if (!lb_select_sticky_is_elsewhere(sel, ask, b))
+			(void)lb_sticky_move(ask->sticky, had, b);
+	}
 	return b;
 }
 

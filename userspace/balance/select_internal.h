@@ -151,6 +151,9 @@ void lb_select_publish_queue(struct lb_select *sel);
 /* Returns the backend that ask->sticky stays with, which may be full. NULL: it needs a new one. */
 struct lb_backend *lb_select_sticky_backend(const struct lb_select *sel,
 					    const struct lb_select_ask *ask);
+/* Whether the further connections of ask->sticky stay with another server than <b>. */
+bool lb_select_sticky_is_elsewhere(const struct lb_select *sel, const struct lb_select_ask *ask,
+				   const struct lb_backend *b);
 /* Whether ask->sticky must not get another backend, although its own has failed it. */
 bool lb_select_sticky_is_tied(const struct lb_select *sel, const struct lb_select_ask *ask);
 

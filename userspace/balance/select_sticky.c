@@ -87,6 +87,16 @@ struct lb_backend *lb_select_sticky_backend(const struct lb_select *sel,
 	return NULL;
 }
 
+bool lb_select_sticky_is_elsewhere(const struct lb_select *sel, const struct lb_select_ask *ask,
+				   const struct lb_backend *b)
+{
+	const struct lb_select_ask untried = {.sticky = ask->sticky, .foresees = ask->foresees};
+	const struct lb_backend *own = lb_select_sticky_backend(sel, &untried);
+	const struct lb_sticky *table = ask->sticky->table;
+
+	return own && lb_sticky_identity(table, own) != lb_sticky_identity(table, b);
+}
+
 static bool select_sticky_ties(const struct lb_select *sel, const struct lb_backend *b)
 {
 	return sel->sticky.one_writer && lb_backend_is_eligible(b) && b->config->check.enabled &&

@@ -10,6 +10,7 @@ from lbtest import graft
 from lbtest.backends import Backend
 from lbtest.daemon import rule, without_leases
 from lbtest.net import BACKEND, BACKEND_ADDR, LB_ADDR
+from lbtest.process import wait_until
 from lbtest.reloading import reload
 
 LISTEN, BACK, AGENT = 7580, 8580, 8590
@@ -123,6 +124,24 @@ def test_a_failed_connect_does_not_part_sticky_clients(daemon, site, path):
         client.close()
         with site.refusing(0):
             assert any(site.ask() == 1 for _ in range(20000))
+
+
+def test_a_retry_does_not_go_to_a_server_that_the_other_clients_have_left(daemon, site):
+    keys = {**TOGETHER, "redispatch": False, "retries": 100, "timeouts": {"connect_ms": 500}}
+    with daemon(config("relay", keys)) as d:
+        site.hold(0).close()
+        d.ctl("disable", "r", addr(0))
+        with site.refusing(1):
+            late = site.stack.enter_context(site.net.connect(LB_ADDR[4], LISTEN))
+            wait_until(lambda: d.metric("l4lb_backend_connect_failures_total", backend=addr(1)), 5,
+                       "its first attempt fails")
+            d.ctl("enable", "r", addr(0))
+            wait_until(lambda: d.ctl("sticky")["clients"][0]["backend"] == addr(0), 5,
+                       "no attempt is under way")
+            writer = site.hold(0)
+        with pytest.raises(ConnectionResetError):
+            late.recv(1)
+        writer.close()
 
 
 @PATHS

@@ -127,6 +127,23 @@ static void another_rule_brings_no_client_after_the_deadline_of_a_drain(void **s
 	assert_int_equal(visit(&rules[1], 1, 100), 2);
 }
 
+static void other_flows_follow_a_retry_while_the_proven_backend_is_out(void **state)
+{
+	struct lb_select *sel = rules[1].select;
+	struct lb_backend *own = rules[1].backends[1], *other = rules[1].backends[0];
+	struct lb_select_ask retry = {.sticky = hold(1, 1), .only.id = other->id};
+
+	lb_sticky_bind(retry.sticky, own);
+	lb_sticky_prove(retry.sticky, own);
+	assert_ptr_equal(lb_select_take(sel, &retry, NULL), other);
+	assert_int_equal(retry.sticky->backend, lb_sticky_identity(table, own));
+	lb_select_release(sel, other);
+	mark(LB_BACKEND_DISABLED, true);
+	assert_ptr_equal(lb_select_take(sel, &retry, NULL), other);
+	assert_int_equal(retry.sticky->backend, lb_sticky_identity(table, other));
+	lb_select_release(sel, other);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -135,6 +152,7 @@ int main(void)
 		TEST(first_connections_in_two_rules_agree),
 		TEST(only_a_client_with_flows_outlasts_a_failed_check_and_not_for_ever),
 		TEST(another_rule_brings_no_client_after_the_deadline_of_a_drain),
+		TEST(other_flows_follow_a_retry_while_the_proven_backend_is_out),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
