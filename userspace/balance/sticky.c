@@ -393,13 +393,15 @@ void lb_sticky_failed(struct lb_sticky_client *c, uint64_t identity, bool forget
 
 void lb_sticky_connects(struct lb_sticky_client *c)
 {
-	__atomic_fetch_add(&c->connecting, 1, __ATOMIC_RELAXED);
+	pthread_mutex_lock(&c->table->lock);
+	c->connecting++;
+	pthread_mutex_unlock(&c->table->lock);
 }
 
 void lb_sticky_connects_end(struct lb_sticky_client *c)
 {
 	pthread_mutex_lock(&c->table->lock);
-	if (!__atomic_sub_fetch(&c->connecting, 1, __ATOMIC_RELAXED) && c->proven)
+	if (!--c->connecting && c->proven)
 		sticky_direct(c->table, c, c->proven);
 	pthread_mutex_unlock(&c->table->lock);
 }

@@ -23,17 +23,17 @@
 struct lb_sticky;
 
 struct lb_sticky_client {
-	uint64_t backend;    /* atomic: an identity; 0: the client has no backend */
-	uint64_t held_ms;    /* atomic: when its latest flow began */
-	uint32_t index;      /* atomic: where select.c last found that backend; only a hint */
-	uint32_t connecting; /* atomic: flows between lb_sticky_connects() and its end */
-	bool failed;         /* atomic: the proven backend has failed it since it last served it */
+	uint64_t backend; /* atomic: an identity; 0: the client has no backend */
+	uint64_t held_ms; /* atomic: when its latest flow began */
+	uint32_t index;   /* atomic: where select.c last found that backend; only a hint */
+	bool failed;      /* atomic: the proven backend has failed it since it last served it */
 	/* The table's lock protects the rest. */
 	bool listed;   /* false: it only waits for the end of its flows */
 	bool mirrored; /* mirrors may have it */
 	uint32_t flows;
-	uint64_t proven; /* the identity that has served it last; or 0 */
-	uint64_t trial;  /* the identity of its latest move, which may have failed; or 0 */
+	uint32_t connecting; /* flows between lb_sticky_connects() and its end */
+	uint64_t proven;     /* the identity that has served it last; or 0 */
+	uint64_t trial;      /* the identity of its latest move, which may have failed; or 0 */
 	struct lb_sticky *table;
 	struct lb_hash_item item; /* its key is an lb_mapped_ip */
 	struct lb_list node;      /* among the busy clients, or among the idle ones */
