@@ -391,6 +391,18 @@ void lb_sticky_failed(struct lb_sticky_client *c, uint64_t identity, bool forget
 	pthread_mutex_unlock(&c->table->lock);
 }
 
+bool lb_sticky_is_failing(struct lb_sticky_client *c)
+{
+	bool is;
+
+	if (!__atomic_load_n(&c->failed, __ATOMIC_RELAXED))
+		return false;
+	pthread_mutex_lock(&c->table->lock);
+	is = c->proven && c->backend == c->proven;
+	pthread_mutex_unlock(&c->table->lock);
+	return is;
+}
+
 void lb_sticky_connects(struct lb_sticky_client *c)
 {
 	pthread_mutex_lock(&c->table->lock);

@@ -90,6 +90,11 @@ bool lb_sticky_has_other_flows(struct lb_sticky_client *c);
  * backend, unless it <forgets> it.
  */
 void lb_sticky_failed(struct lb_sticky_client *c, uint64_t identity, bool forgets);
+/*
+ * Whether the client's flows go to a proven backend that has failed it since it last served it.
+ * They get one more try elsewhere. Else a dead backend could use up their retries for ever.
+ */
+bool lb_sticky_is_failing(struct lb_sticky_client *c);
 /* Enclose a TCP flow's search for a backend. No trial outlasts the client's last search. */
 void lb_sticky_connects(struct lb_sticky_client *c);
 void lb_sticky_connects_end(struct lb_sticky_client *c);

@@ -100,6 +100,7 @@ struct lb_udp_history {
 	struct lb_tried tried;
 	struct lb_failed_tries *failed;
 	uint32_t tries;
+	bool has_spare; /* it gets the try of lb_sticky_is_failing() */
 };
 
 /* Whether conntrack keeps a flow until its end: see keep_tracked.h. */

@@ -12,6 +12,7 @@
 #include <lb/flow.h>
 
 #include "balance/select.h"
+#include "balance/sticky.h"
 #include "base/cleanup.h"
 #include "host/networks.h"
 #include "udp/client_port.h"
@@ -39,6 +40,7 @@ void lb_udp_history_free(struct lb_udp_history **h)
 static bool retry_note(struct lb_udp_entry *e, int error)
 {
 	const struct lb_failed_try failed = {lb_udp_target(e), lb_try_failure_of(error), error};
+	uint64_t retries = e->rule->config->retries;
 
 	lb_failed_tries_log(e->rule->config->name, e->backend, failed.failure,
 			    lb_try_udp_cause(error), 1);
@@ -50,8 +52,10 @@ static bool retry_note(struct lb_udp_entry *e, int error)
 	if (!e->history || lb_tried_add(&e->history->tried, e->backend->id))
 		return false;
 	lb_failed_tries_add(&e->history->failed, &failed);
+	if (!e->history->tries)
+		e->history->has_spare = e->sticky && retries && lb_sticky_is_failing(e->sticky);
 	/* A datagram cannot wait for the same backend, so every retry goes to another one. */
-	return e->rule->config->redispatch && e->history->tries < e->rule->config->retries;
+	return e->rule->config->redispatch && e->history->tries < retries + e->history->has_spare;
 }
 
 /* Ends <e>, and gives <m> to the flow that its client has next. */

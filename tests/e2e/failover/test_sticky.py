@@ -123,6 +123,24 @@ def a_client_whose_attempts_all_fail_keeps_its_backend(s):
 
 
 @table.row
+def a_dead_backend_does_not_use_up_the_retries_of_its_clients_for_ever(s):
+    s.start(backends=[A], balance="first", retries=1, sticky=ON,
+            timeouts={"connect_ms": 200 * PATIENCE})
+    stays(s, "A")
+    stays(s, "A", OTHER)
+    s.servers["A"].close()
+    s.servers["B"].close()
+    for source, keys in ((ONE, {"backends": [B, C, A]}),
+                         (OTHER, {"backends": [C, A], "affinity_retries": 1})):
+        s.reload(**keys)
+        refused = s.connect(source)
+        assert refused.got == "reset"
+        refused.reason = "connect_failed"
+        assert s.line_of(refused)["tries"] == "2"
+        stays(s, "C", source)
+
+
+@table.row
 def a_client_that_leaves_before_another_backend_answers_keeps_its_own(s):
     s.start(backends=[A, B], balance="first", sticky=ON, timeouts={"connect_ms": "1min"})
     stays(s, "A", keep=True)

@@ -127,6 +127,21 @@ def test_a_sticky_client_moves_only_to_a_backend_that_serves_it(udp, redispatch)
     assert letters(udp, 1) == "B"
 
 
+def test_a_dead_backend_does_not_use_up_the_retries_of_its_sticky_clients_for_ever(udp):
+    udp.enter(every_icmp_error(udp.net, BACKEND))
+    keys = {"balance": "first", "sticky": {"enabled": True}, "udp": {"answers": 1}, "retries": 1}
+    own, _ = udp.server(0), udp.server(2)
+    udp.start(udp.rule(back=[A], **keys))
+    assert letters(udp, 1) == "A"
+    udp.wait_ends("done", 1)
+    udp.reload(udp.rule(back=[B, C, A], **keys))
+    own.close()
+    refused = udp.client()
+    refused.send()
+    assert udp.line_of(refused)["tries"] == "2"
+    assert letters(udp, 2) == "CC"
+
+
 @pytest.mark.parametrize("together", [{"balance": "source_hash", "hash_by": "name"},
                                       {"sticky": {"table": "t"}, "hash_by": "name"}],
                          ids=["hash_by", "table"])

@@ -337,6 +337,7 @@ static bool plan_needs_pause(const struct lb_session *s)
 /* All backends that may serve the session have failed, and it has tries left. */
 static struct lb_plan_step plan_end_round(struct lb_session *s)
 {
+	s->plan.has_spare = false;
 	if (plan_found_no_way_back(s) && !plan_has_next_round(s))
 		return plan_refusal;
 	/* A backend whose certificate was refused will not have a better one after a pause. */
@@ -373,6 +374,20 @@ static struct lb_plan_step plan_insist(struct lb_session *s)
 	return step;
 }
 
+/* The tries are used up. A spare one goes to a backend that the session has not tried. */
+static struct lb_plan_step plan_spare(struct lb_session *s)
+{
+	const struct lb_select_ask ask = plan_ask_of(s);
+	struct lb_backend *b =
+		s->plan.has_spare ? lb_select_take(s->served_by->select, &ask, NULL) : NULL;
+
+	s->plan.has_spare = false;
+	if (!b)
+		return plan_backup(s);
+	s->plan.uncounted++;
+	return plan_connect(b, s->served_by->config->timeouts.connect_ms);
+}
+
 static struct lb_plan_step plan_retry(struct lb_session *s, uint64_t selected)
 {
 	struct lb_select_ask ask = plan_ask_of(s);
@@ -381,7 +396,7 @@ static struct lb_plan_step plan_retry(struct lb_session *s, uint64_t selected)
 	if (ask.tried_count && s->served_by->config->queue.max && !s->plan.met_full)
 		s->plan.met_full = lb_select_has_full(s->served_by->select, &ask);
 	if (plan_retried(s) >= s->served_by->config->retries)
-		return plan_backup(s);
+		return plan_spare(s);
 	ask.selected = selected;
 	step = plan_take(s, ask);
 	if (step.action != LB_PLAN_REFUSE)
@@ -398,6 +413,11 @@ struct lb_plan_step lb_plan_next(struct lb_session *s, uint64_t selected)
 
 	if (s->tries >= TRIES_MAX)
 		return plan_refusal;
+	if (!s->tries)
+		p->has_spare = s->sticky && s->served_by->config->retries &&
+			       lb_sticky_is_failing(s->sticky);
+	else if (s->tries == 1 && !p->sticky_before)
+		p->has_spare = false; /* it has not begun with its own backend */
 	if (s->port_closed)
 		return s->port_silent || !s->served_by->config->redispatch ? plan_retry_same(s)
 									   : plan_refusal;

@@ -39,13 +39,14 @@ struct lb_plan {
 	uint64_t last_tried;     /* the id of the backend of the last try */
 	uint64_t pause_until_ms; /* when the pause ends that is spent on ejected backends; or 0 */
 	uint64_t sticky_before;  /* the client's backend when it came; 0: none, or it has left */
-	uint32_t uncounted;      /* tries at ejected backends, which `retries` does not count */
+	uint32_t uncounted;      /* tries beside `retries`, such as those at ejected backends */
 	uint32_t ejected_in_row; /* those of the present pause, or of the last resort */
 	enum lb_reason reason;   /* the session's reason before those tries */
 	enum lb_plan_phase phase;
 	bool met_full;     /* a backend that the client has not tried was full */
 	bool insists;      /* it accepts backends that it would avoid: lb_select_ask.insists */
 	bool has_left_own; /* `affinity_retries` applies no longer */
+	bool has_spare;    /* it has the try of lb_sticky_is_failing() left */
 	bool searches;     /* lb_sticky_connects() counts the session */
 	bool probes;       /* the last try went to a backend on probation */
 };
