@@ -321,6 +321,9 @@ void lb_sticky_release(struct lb_sticky_client **pc, uint64_t now_ms)
 	t = c->table;
 	pthread_mutex_lock(&t->lock);
 	c->flows--;
+	/* Only UDP leaves a trial open: the new backend has neither answered nor refused. */
+	if (!c->flows && c->proven && c->backend != c->proven)
+		sticky_set_backend(t, c, c->backend);
 	if (!c->flows && c->backend)
 		sticky_begin_idle(t, c, now_ms);
 	else if (!c->flows)

@@ -166,6 +166,16 @@ static void a_client_does_not_return_to_a_backend_that_was_cleared(void **state)
 	assert_int_equal(lb_sticky_count(table, 0).clients, 0);
 }
 
+static void a_move_that_has_not_failed_counts_when_the_last_flow_ends(void **state)
+{
+	struct lb_sticky_client *c = hold(1, &one, 0);
+
+	lb_sticky_bind(c, &two);
+	lb_sticky_release(&c, 0);
+	assert_false(lb_sticky_uses(table, one.identity, 0));
+	assert_int_equal(visit(1, &one, 0), 2);
+}
+
 static void note_reset(struct lb_sticky_mirror *m, const struct lb_sticky_config *config)
 {
 	told.resets++;
@@ -217,6 +227,7 @@ int main(void)
 		TEST(a_smaller_table_restores_the_most_recent_clients_in_order),
 		TEST(a_move_counts_only_when_the_new_backend_has_served),
 		TEST(a_client_does_not_return_to_a_backend_that_was_cleared),
+		TEST(a_move_that_has_not_failed_counts_when_the_last_flow_ends),
 		TEST(the_mirror_never_outlasts_the_table),
 	};
 
