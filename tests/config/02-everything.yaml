@@ -79,6 +79,7 @@ rules:
       other_alpn: ignore
       verify_depth: 2
       session_cache: 1000
+      session_lifetime_ms: 10min
       ciphers: "ECDHE+AESGCM"
       alpn: [h2, http/1.1]
       client_ca: clients.pem

@@ -372,6 +372,7 @@ struct lb_tls_config {
 	enum lb_client_auth client_auth;
 	bool session_tickets;
 	uint32_t session_cache;
+	uint64_t session_lifetime_ms;
 	bool share_tickets; /* share ticket keys with the other nodes of the cluster */
 	enum lb_ktls_use ktls;
 	/* Digest of the files above, set by <extra_check> of lb_config_load(). */

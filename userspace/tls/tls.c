@@ -33,8 +33,6 @@
 #include "tls/shared_tickets.h"
 #include "tls/tickets.h"
 
-/* Lifetime of a ticket in seconds. Its key does not expire earlier. */
-#define SESSION_S 7200
 /* Of `verify_depth`, and of OpenSSL. */
 #define DEPTH_DEFAULT 100
 
@@ -237,7 +235,7 @@ static void tls_set_tickets(SSL_CTX *ctx, const struct lb_tls_config *config)
 	SSL_CTX_set_session_cache_mode(ctx, config->session_cache ? SSL_SESS_CACHE_SERVER
 								  : SSL_SESS_CACHE_OFF);
 	SSL_CTX_sess_set_cache_size(ctx, config->session_cache);
-	SSL_CTX_set_timeout(ctx, SESSION_S);
+	SSL_CTX_set_timeout(ctx, (long)(config->session_lifetime_ms / 1000));
 	/* OpenSSL must not send tickets by itself: see lb_tls_give_ticket(). */
 	SSL_CTX_set_num_tickets(ctx, 0);
 	if (config->session_tickets)

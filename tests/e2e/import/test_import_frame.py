@@ -167,27 +167,24 @@ def test_a_difference_counts_only_where_it_applies(run, case):
         assert done.returncode == 0, done.stderr
 
 
-NGINX_VERIFIES = *NGINX_TLS, "ssl_verify_client on", "ssl_session_cache shared:s:1m"
 LIFETIMES = {
-    "default": (listen("a", VERIFIES), True),
-    "short": ("global\n tune.ssl.lifetime 60\n" + listen("a", VERIFIES), False),
-    "long": ("global\n tune.ssl.lifetime 2h\n" + listen("a", VERIFIES), True),
-    "default of nginx": (server(*NGINX_VERIFIES), False),
-    "short of nginx": (server(*NGINX_VERIFIES, "ssl_session_timeout 10m"), False),
-    "long of nginx": (server(*NGINX_VERIFIES, "ssl_session_timeout 1d"), True),
-    "no verification": (server(*NGINX_TLS, "ssl_session_cache shared:s:1m"), True),
+    "default": (listen("a", VERIFIES), None),
+    "short": ("global\n tune.ssl.lifetime 60\n" + listen("a", VERIFIES), "1min"),
+    "long": ("global\n tune.ssl.lifetime 2h\n" + listen("a", VERIFIES), None),
+    "default of nginx": (server(*NGINX_TLS, "ssl_verify_client on"), "5min"),
+    "short of nginx": (server(*NGINX_TLS, "ssl_session_timeout 10m"), "10min"),
+    "long of nginx": (server(*NGINX_TLS, "ssl_session_timeout 1d"), None),
+    "no resumption": (server(*NGINX_TLS, "ssl_session_tickets off"), None),
 }
 
 
 @pytest.mark.parametrize("case", LIFETIMES)
-def test_no_session_of_a_verified_client_lasts_longer_than_in_the_original(run, case):
-    text, resumes = LIFETIMES[case]
+def test_no_session_lasts_longer_than_in_the_original(run, case):
+    text, lifetime = LIFETIMES[case]
     done = run({"original": text}, IMPORTER, "original")
     assert done.returncode == 0, done.stderr
-    tls = yaml.safe_load(done.stdout)["rules"][0]["tls"]
-    assert (tls.get("session_tickets", True), "session_cache" in tls) == (resumes, resumes)
-    assert ("no longer resumed" in done.stderr) != resumes
-    assert resumes or "can be resumed" not in done.stderr
+    assert yaml.safe_load(done.stdout)["rules"][0]["tls"].get("session_lifetime_ms") == lifetime
+    assert ("resumed for two hours" in done.stderr) == (case == "long of nginx")
 
 
 NOTES = {

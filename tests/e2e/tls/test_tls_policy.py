@@ -6,6 +6,7 @@ import random
 import socket
 import ssl
 import struct
+import time
 
 import pytest
 
@@ -129,6 +130,20 @@ def test_the_cache_resumes_sessions_without_tickets(net, start, echo, ca, versio
     for _ in range(4):
         visit()
     assert not visit(first)[1]
+    d.stop()
+
+
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+def test_a_session_is_not_resumed_after_its_lifetime(net, start, echo, ca, version):
+    d = start({"session_lifetime_ms": 1000})
+    context = tls.client_context(ca.cert, version=version)
+    with tls.connect(net, AT, context) as c:
+        ping(c)
+        session = c.session
+    assert session.ticket_lifetime_hint == 1
+    time.sleep(2.1)  # OpenSSL counts whole seconds
+    with tls.connect(net, AT, context, session=session) as c:
+        assert not c.session_reused
     d.stop()
 
 

@@ -36,6 +36,7 @@ rules:
           ciphers: "HIGH:!aNULL:!MD5"
           groups: system
           prefer_client_ciphers: true
+          session_lifetime_ms: 5min
         timeouts: {connect_ms: 1min}
       - name: "10.0.0.1_22"
         sends: [tls, other]

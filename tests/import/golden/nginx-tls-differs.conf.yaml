@@ -14,8 +14,6 @@ rules:
   #   [other]
   # original:8: differs: `ssl_session_ticket_key`: other hosts resume a session only with
   #   `share_tickets` [timing]
-  # original:9: note: `ssl_verify_client`: sessions are no longer resumed, because they would last
-  #   two hours instead of 300 s. To allow that, remove `session_tickets`
   - name: port-443
     listen: "0.0.0.0:443"
     backends: ["10.0.0.1:443"]
@@ -37,7 +35,7 @@ rules:
       prefer_client_ciphers: true
       client_ca: /etc/ssl/named.pem
       verify_depth: 1
-      session_tickets: false
+      session_lifetime_ms: 5min
     timeouts:
       handshake_ms: 1min
       connect_ms: 1min

@@ -57,6 +57,7 @@ rules:
       ciphers: "HIGH:!aNULL:!MD5"
       groups: system
       prefer_client_ciphers: true
+      session_lifetime_ms: 5min
     timeouts:
       handshake_ms: 1min
       keepalive_ms: 30min

@@ -387,6 +387,10 @@ static const struct lb_schema_key tls_keys[] = {
 	{"session_cache", NUMBER(lb_tls_config, session_cache), RANGE(0, 1000000), .def = "0", RARE,
 	 .help = "Number of sessions to keep in memory, so that clients can resume them without a "
 		 "session ticket."},
+	/* The keys of tickets last no longer: see tls/tickets.h. */
+	{"session_lifetime_ms", MS(lb_tls_config, session_lifetime_ms), RANGE(1000, 2 * HOUR),
+	 .def = "2h", RARE,
+	 .help = "How long a client can resume a session, rounded down to whole seconds."},
 	{"share_tickets", BOOL(lb_tls_config, share_tickets), .def = "false",
 	 .help = "Let clients resume their TLS session at every node of the cluster. Needs "
 		 "`cluster.key_file`. See docs/tls.md."},

@@ -59,23 +59,14 @@ void lb_tls_policy_write(struct lb_node *tls, const struct lb_stmt *s,
 		lb_node_text(tls, "groups", policy->groups[0] ? policy->groups : "system");
 }
 
-/* A client that resumes a session does not show its certificate again, which may have expired. */
-bool lb_tls_policy_limit_sessions(struct lb_node *tls, const struct lb_stmt *s, uint64_t ms)
+void lb_tls_policy_set_lifetime(struct lb_node *tls, const struct lb_stmt *s, uint64_t ms)
 {
-	struct lb_node *cache = lb_node_get(tls, "session_cache");
-
-	if (!cache && lb_node_get(tls, "session_tickets"))
-		return false;
-	if (ms >= 2 * LB_HOUR || !lb_node_get(tls, "client_ca"))
-		return true;
-	if (cache)
-		lb_node_move(cache, NULL);
-	lb_node_word(tls, "session_tickets", "false");
-	lb_remark_note(s,
-		       "sessions are no longer resumed, because they would last two hours instead "
-		       "of %llu s. To allow that, remove `session_tickets`",
-		       (unsigned long long)(ms / LB_SECOND));
-	return false;
+	if (lb_node_get(tls, "session_tickets") && !lb_node_get(tls, "session_cache"))
+		return;
+	if (ms < 2 * LB_HOUR)
+		lb_node_time(tls, "session_lifetime_ms", ms < LB_SECOND ? LB_SECOND : ms);
+	else if (ms > 2 * LB_HOUR)
+		lb_remark_note(s, "a session can be resumed for two hours");
 }
 
 void lb_tls_policy_check_name(const struct lb_stmt *s, const char *name)

@@ -21,11 +21,8 @@ struct lb_tls_policy {
 /* Writes <policy> into the block <tls>. <s> is the statement that has set the versions. */
 void lb_tls_policy_write(struct lb_node *tls, const struct lb_stmt *s,
 			 const struct lb_tls_policy *policy);
-/*
- * Turns resumption off in the finished block <tls> if a verified client's session would outlast
- * the lifetime <ms>, which <s> has set. Returns whether sessions can still be resumed.
- */
-bool lb_tls_policy_limit_sessions(struct lb_node *tls, const struct lb_stmt *s, uint64_t ms);
+/* Writes the lifetime of sessions, if <tls> resumes any. <s> has set it; NULL: it is a default. */
+void lb_tls_policy_set_lifetime(struct lb_node *tls, const struct lb_stmt *s, uint64_t ms);
 /* Names the difference if the certificate of a backend must have <name>, and that is an address. */
 void lb_tls_policy_check_name(const struct lb_stmt *s, const char *name);
 

@@ -473,7 +473,7 @@ PAIR = {"cert": "@cert", "key": "@key", "ocsp": "@ocsp"}
     "enabled": True, **PAIR, "certificates": [{**PAIR, "names": ["other.example"]}],
     "strict_sni": True, "min_version": "1.3", "max_version": "1.3", "groups": "P-256",
     "prefer_client_ciphers": True, "dhparam": "auto", "other_alpn": "ignore", "verify_depth": 1,
-    "session_cache": 10, "ocsp_optional": True,
+    "session_cache": 10, "session_lifetime_ms": 600000, "ocsp_optional": True,
     "ciphers": "TLS_AES_128_GCM_SHA256", "alpn": ["h2"], "client_ca": "@ca", "client_crl": "@crl",
     "client_auth": "required", "session_tickets": True, "share_tickets": True, "ktls": "off"})
 def tls_with_clients(s):

@@ -238,9 +238,8 @@ static void words_are_read_as_the_original_reads_them(void **state)
 	static const struct {
 		const char *file, *usual, *same, *other;
 	} rows[] = {
-		{NGINX("ssl_session_timeout 2h; ssl_verify_client @;"), "on", "On", "yes"},
-		{NGINX("ssl_session_timeout 2h; ssl_verify_client @;"), "optional", "OPTIONAL",
-		 "optional_no_ca"},
+		{NGINX("ssl_verify_client @;"), "on", "On", "yes"},
+		{NGINX("ssl_verify_client @;"), "optional", "OPTIONAL", "optional_no_ca"},
 		{NGINX("ssl_session_tickets @;"), "off", "Off", "no"},
 		{NGINX("ssl_protocols @;"), "TLSv1.2", "tlsv1.2", "TLS1.2"},
 		{NGINX("proxy_ssl @;"), "on", "ON", "true"},

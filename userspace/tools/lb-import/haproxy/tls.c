@@ -177,26 +177,29 @@ static void bind_write_dh(struct lb_node *tls, const struct lb_array *options)
 		lb_remark_outage(size, "DHE with fewer than 2048 bits needs a file in `dhparam`");
 }
 
-static void bind_write_sessions(struct lb_node *tls, const struct lb_array *options)
-{
-	const struct lb_stmt *s = lb_haproxy_global(tls->from, "tune.ssl.cachesize");
-	uint64_t size = s ? lb_stmt_number(s, lb_stmt_word(s, 1)) : CACHE_SIZE;
-
-	if (tls_says(options, "tls-tickets|no-tls-tickets", "no-tls-tickets"))
-		lb_node_word(tls, "session_tickets", "false");
-	if (size)
-		lb_node_number(tls, "session_cache", size < CACHE_SIZE_MAX ? size : CACHE_SIZE_MAX);
-}
-
 /* A bare number means seconds. With 0, OpenSSL's default of two hours holds. */
-static void bind_limit_sessions(struct lb_node *tls, const struct lb_stmt *s)
+static void bind_write_lifetime(struct lb_node *tls, const struct lb_stmt *s)
 {
 	const char *word = lb_stmt_fixed(s, lb_stmt_word(s, 1));
 	uint64_t ms = lb_haproxy_time(
 		s, word[strspn(word, "0123456789")] ? word : lb_job_print(s->job, "%ss", word));
 
 	if (ms)
-		lb_tls_policy_limit_sessions(tls, s, ms);
+		lb_tls_policy_set_lifetime(tls, s, ms);
+}
+
+static void bind_write_sessions(struct lb_node *tls, const struct lb_array *options)
+{
+	const struct lb_stmt *s = lb_haproxy_global(tls->from, "tune.ssl.cachesize");
+	const struct lb_stmt *lifetime = lb_haproxy_global(tls->from, "tune.ssl.lifetime");
+	uint64_t size = s ? lb_stmt_number(s, lb_stmt_word(s, 1)) : CACHE_SIZE;
+
+	if (tls_says(options, "tls-tickets|no-tls-tickets", "no-tls-tickets"))
+		lb_node_word(tls, "session_tickets", "false");
+	if (size)
+		lb_node_number(tls, "session_cache", size < CACHE_SIZE_MAX ? size : CACHE_SIZE_MAX);
+	if (lifetime)
+		bind_write_lifetime(tls, lifetime);
 }
 
 /* Returns whether clients are asked for a certificate. */
@@ -205,7 +208,6 @@ static bool bind_write_clients(struct lb_node *tls, const struct lb_array *optio
 	const struct lb_haproxy_option *verify = tls_find(options, "verify");
 	const struct lb_haproxy_option *ca = tls_find(options, "ca-file");
 	const struct lb_haproxy_option *crl = tls_find(options, "crl-file");
-	const struct lb_stmt *lifetime = lb_haproxy_global(tls->from, "tune.ssl.lifetime");
 
 	if (!verify ||
 	    !strcmp(lb_stmt_choice(verify->s, verify->value, "none|optional|required", strcmp),
@@ -220,8 +222,6 @@ static bool bind_write_clients(struct lb_node *tls, const struct lb_array *optio
 		lb_node_text(tls, "client_crl", lb_haproxy_ca_file(crl));
 	if (!strcmp(verify->value, "optional"))
 		lb_node_word(tls, "client_auth", "optional");
-	if (lifetime)
-		bind_limit_sessions(tls, lifetime);
 	return true;
 }
 

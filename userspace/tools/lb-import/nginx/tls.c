@@ -168,7 +168,6 @@ static void nginx_tls_sessions(struct lb_node *tls, const struct lb_stmt *server
 	const struct lb_stmt *cache = lb_stmt_setting(server, "ssl_session_cache");
 	const struct lb_stmt *key = lb_stmt_setting(server, "ssl_session_ticket_key");
 	const struct lb_stmt *lifetime = lb_stmt_setting(server, "ssl_session_timeout");
-	const struct lb_stmt *verify = lb_stmt_setting(server, "ssl_verify_client");
 	uint64_t ms = lifetime ? lb_nginx_time(lifetime, lb_stmt_word(lifetime, 1)) : 5 * LB_MINUTE;
 	uint64_t size = 0;
 
@@ -180,8 +179,7 @@ static void nginx_tls_sessions(struct lb_node *tls, const struct lb_stmt *server
 		lb_node_word(tls, "session_tickets", "false");
 	else if (key)
 		lb_remark_timing(key, "other hosts resume a session only with `share_tickets`");
-	if (lb_tls_policy_limit_sessions(tls, lifetime ?: verify, ms) && lifetime)
-		lb_remark_note(lifetime, "a session can be resumed for two hours");
+	lb_tls_policy_set_lifetime(tls, lifetime, ms);
 }
 
 static void nginx_tls_clients(struct lb_node *tls, const struct lb_stmt *server)
