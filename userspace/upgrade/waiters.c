@@ -207,7 +207,7 @@ int lb_takeover_waiter_read(struct lb_takeover_message *m, struct lb_handover **
 	if (!h)
 		return -ENOMEM;
 	*h = (struct lb_handover){
-		.leg = {{.fd = LB_TAKE_FD(m->fds[0]), .lead_in = body.lead_in}, {.fd = -1}},
+		.leg = {{.lead_in = body.lead_in}, {.fd = -1}},
 		.accept_ns = body.accept_ns,
 		.wait_until_ms = body.until_ms,
 		.client = body.client,
@@ -215,6 +215,7 @@ int lb_takeover_waiter_read(struct lb_takeover_message *m, struct lb_handover **
 		.client_named = body.client_named,
 		.has_slot = body.has_slot,
 	};
+	h->leg[LB_LEG_CLIENT].fd = LB_TAKE_FD(m->fds[0]);
 	lb_list_init(&h->node);
 	memcpy(h->rule, body.rule.name, sizeof(h->rule));
 	*ret = h;
