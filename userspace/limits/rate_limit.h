@@ -56,7 +56,8 @@ void lb_rate_limit_share(struct lb_rate_limit *l, struct lb_limits *limits, cons
 
 /*
  * Takes a token for a connection of <client>. If it is refused, *until_ns is the time when the next
- * token comes, or may come from another node. The clock is CLOCK_MONOTONIC.
+ * token comes, or may come from another node. <now_ns> is a fresh reading of CLOCK_MONOTONIC. At an
+ * older time, the tokens that other threads have taken since would not have come back yet.
  */
 enum lb_rate_limit_verdict lb_rate_limit_take(struct lb_rate_limit *l, const struct lb_addr *client,
 					      uint64_t now_ns, uint64_t *until_ns);

@@ -10,6 +10,7 @@
 #include "backend/source/source.h"
 #include "balance/select.h"
 #include "base/cleanup.h"
+#include "base/clock.h"
 #include "base/server_addr.h"
 #include "limits/rate_limit.h"
 #include "rule/refusal.h"
@@ -83,7 +84,7 @@ static bool begin_admit(struct begin *b)
 	if (!lb_slots_take_client(&b->slots, &c->addr, now_ns))
 		return begin_refuse(b, LB_REASON_CLIENT_LIMIT);
 	if (rate && !c->history && !(c->question && c->question->has_paid) &&
-	    lb_rate_limit_take(rate, &c->addr, now_ns, &until_ns) != LB_RATE_LIMIT_TAKEN)
+	    lb_rate_limit_take(rate, &c->addr, lb_clock_ns(), &until_ns) != LB_RATE_LIMIT_TAKEN)
 		return begin_refuse(b, LB_REASON_RATE_LIMITED);
 	return lb_slots_take_rule(&b->slots) || begin_refuse(b, LB_REASON_RULE_LIMIT);
 }

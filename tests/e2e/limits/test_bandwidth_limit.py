@@ -160,7 +160,7 @@ def test_each_client_has_its_own_limit_and_all_share_the_backends(second_client,
         assert site.daemon.metric("l4lb_bandwidth_limit_clients") == 2
 
 
-@pytest.mark.alone(reason="with busy CPUs a few requests wait although the limit is far away")
+@pytest.mark.alone(reason="a worker that stalls right after it has read the clock may wait once")
 def test_small_requests_below_the_limit_never_wait(limited, carrier):
     site = limited(carrier, {"client": {"upload_per_sec": 10 * MB, "download_per_sec": 10 * MB},
                              "backend": {"upload_per_sec": 10 * MB}})

@@ -7,6 +7,7 @@
 #include "tcp/session/admit.h"
 
 #include "base/cleanup.h"
+#include "base/clock.h"
 #include "kernel/admission/admit.h"
 #include "limits/rate_limit.h"
 #include "rule/refusal.h"
@@ -34,10 +35,11 @@ static bool admit_has_token(struct lb_session *s)
 	struct lb_rate_limit *limit = __atomic_load_n(&s->rule->rate_limit, __ATOMIC_ACQUIRE);
 	struct lb_nat *nat = __atomic_load_n(&s->rule->nat_rates, __ATOMIC_ACQUIRE);
 	enum lb_rate_limit_verdict verdict;
-	uint64_t now_ns = lb_loop_now_ns(s->env->carrier.loop), until_ns;
+	uint64_t now_ns, until_ns;
 
 	if (!limit || s->has_token)
 		return true;
+	now_ns = lb_clock_ns();
 	verdict = nat ? lb_nat_rate_take(nat, s->rule->index, limit, &s->client, now_ns, &until_ns)
 		      : lb_rate_limit_take(limit, &s->client, now_ns, &until_ns);
 	if (verdict == LB_RATE_LIMIT_TAKEN)

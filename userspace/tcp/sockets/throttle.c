@@ -6,6 +6,8 @@
 #include <netinet/tcp.h>
 #include <sys/socket.h>
 
+#include "base/clock.h"
+
 /*
  * A receive window holds the bytes of a quarter of a second. So connections with a round-trip time
  * up to that reach the full rate.
@@ -55,10 +57,19 @@ void lb_throttle_windows(struct lb_pair *p)
 	}
 }
 
+/*
+ * Not the time of the iteration: other workers charge the same buckets, and after a stall of this
+ * one their charges would look like a debt.
+ */
+static uint64_t throttle_now_ns(const struct lb_budget *b)
+{
+	return b ? lb_clock_ns() : 0;
+}
+
 size_t lb_throttle_allowance(struct lb_pair *p, unsigned int d, ssize_t *peeked)
 {
 	struct lb_budget *b = p->dir[d].budget;
-	uint64_t now = lb_loop_now_ns(p->env->loop), room = lb_budget_allowance(b, now);
+	uint64_t now = throttle_now_ns(b), room = lb_budget_allowance(b, now);
 	uint32_t turn;
 
 	*peeked = 1;
@@ -79,7 +90,7 @@ size_t lb_throttle_allowance(struct lb_pair *p, unsigned int d, ssize_t *peeked)
 size_t lb_throttle_allowance_for(struct lb_pair *p, unsigned int d, uint32_t waiting)
 {
 	struct lb_budget *b = p->dir[d].budget;
-	uint64_t now = lb_loop_now_ns(p->env->loop), room = lb_budget_allowance(b, now);
+	uint64_t now = throttle_now_ns(b), room = lb_budget_allowance(b, now);
 
 	if (room)
 		return room < SIZE_MAX ? room : SIZE_MAX;
@@ -90,12 +101,12 @@ bool lb_throttle_is_short(const struct lb_pair *p, unsigned int d)
 {
 	const struct lb_budget *b = p->dir[d].budget;
 
-	return b && lb_budget_turn(b, lb_loop_now_ns(p->env->loop)) < TURN_SHORT;
+	return b && lb_budget_turn(b, throttle_now_ns(b)) < TURN_SHORT;
 }
 
 void lb_throttle_charge(struct lb_pair *p, unsigned int d, size_t bytes)
 {
-	lb_budget_charge(p->dir[d].budget, bytes, lb_loop_now_ns(p->env->loop));
+	lb_budget_charge(p->dir[d].budget, bytes, throttle_now_ns(p->dir[d].budget));
 }
 
 uint64_t lb_throttle_wait_ms(const struct lb_pair *p)

@@ -131,6 +131,33 @@ static void without_a_limit_nothing_is_asked(void **state)
 	assert_int_equal(lb_throttle_wait_ms(&pair), 0);
 }
 
+static size_t late_allowance;
+
+/* While this worker gets no processor, another one moves a few bytes of the same client. */
+static void ask_after_a_stall(struct lb_timer *t)
+{
+	ssize_t peeked;
+
+	usleep(2 * LB_BUCKET_BURST_NS / 1000);
+	lb_bucket_charge(&client, 40, lb_clock_ns());
+	late_allowance = lb_throttle_allowance(&pair, 0, &peeked);
+	lb_loop_stop(env.loop);
+}
+
+static void a_stalled_worker_lets_bytes_below_the_limit_pass(void **state)
+{
+	struct lb_timer timer;
+
+	lb_bucket_init(&client, 10000000);
+	lb_bucket_init(&backend, 0);
+	assert_int_equal(send(peer, "bytes", 5, 0), 5);
+	lb_timer_init(&timer, ask_after_a_stall);
+	lb_timer_start(env.loop, &timer, 1);
+	assert_int_equal(lb_loop_run(env.loop), 0);
+	assert_true(late_allowance >= 5);
+	assert_int_equal(budget.waits, 0);
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
@@ -140,6 +167,7 @@ int main(void)
 		TEST(without_bytes_no_position_is_taken),
 		TEST(an_end_is_seen_without_budget),
 		TEST(without_a_limit_nothing_is_asked),
+		TEST(a_stalled_worker_lets_bytes_below_the_limit_pass),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
