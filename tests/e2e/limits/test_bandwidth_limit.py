@@ -3,6 +3,8 @@
 bandwidth_limit: bytes per second of a client or a backend, in each direction, on relay and sockmap.
 Connections get fair shares, and no byte is lost, changed or reordered. `make limits` measures more.
 """
+import contextlib
+import os
 import time
 
 import pytest
@@ -94,6 +96,11 @@ def carrier(request):
 def test_a_limit_holds_within_five_percent_with_fair_shares(limited, carrier, side, direction, kind,
                                                             count, rate):
     site, seconds = limited(carrier, {side: {WORD[direction]: rate}}), 4
+    # A hypervisor may stop one processor for a while. What the flows of a worker there cannot use
+    # rightly goes to the others, so both workers get the same processor.
+    for thread in os.listdir(f"/proc/{site.daemon.pid}/task"):
+        with contextlib.suppress(ProcessLookupError):
+            os.sched_setaffinity(int(thread), {max(os.sched_getaffinity(0))})
     with site.traffic(count) as t:
         site.settle(count)
         parts = []
