@@ -6,6 +6,7 @@ import re
 import resource
 import socket
 import ssl
+import statistics
 import struct
 import time
 
@@ -70,16 +71,16 @@ def test_a_hello_that_stops_in_the_middle_is_closed_on_time(net, start, echo):
 
 
 @pytest.mark.alone  # a flood whose CPU times are compared
-def test_ten_thousand_bad_handshakes_leak_nothing(net, folder, start, echo):
+def test_ten_thousand_bad_handshakes_leak_nothing(net, folder, daemon, pair, start, echo):
     """Every seventh client falls silent within its ClientHello, up to 100 of them at once."""
     faults = Faults(folder)  # no failure is requested; this counts heap blocks
     d = start(wrap=faults.wrap, timeouts={"handshake_ms": 300})
     texts = list(GARBAGE.values()) + [HELLO]
     silent = collections.deque()
 
-    def storm(count):
+    def storm(port, count):
         for i in range(count):
-            s = socket.create_connection(AT, 5 * PATIENCE)
+            s = socket.create_connection((LB_ADDR[4], port), 5 * PATIENCE)
             s.sendall(texts[i % len(texts)])
             if texts[i % len(texts)] is HELLO:
                 silent.append(s)
@@ -88,25 +89,34 @@ def test_ten_thousand_bad_handshakes_leak_nothing(net, folder, start, echo):
             while len(silent) > (100 if i + 1 < count else 0):
                 ends(silent.popleft(), 5)
 
-    def cost(count):
-        cpu = machine.process_cpu(d.pid)
-        net.call(CLIENT, storm, count)
-        return (machine.process_cpu(d.pid) - cpu) / count
+    def cost(of, port, count):
+        cpu = machine.process_cpu(of.pid)
+        net.call(CLIENT, storm, port, count)
+        return (machine.process_cpu(of.pid) - cpu) / count
 
     def settled():
         wait_until(lambda: d.metric("l4lb_active_connections") == 0, 5, "all are over")
         return faults.blocks
-    cost(4000)
+    cost(d, LISTEN, 4000)
     blocks = settled()
-    each = [cost(2000) for _ in range(3)]
-    print("us of CPU each:", ", ".join(f"{c * 1e6:.0f}" for c in each))
-    assert max(each) < 0.001 * PATIENCE, each
-    assert each[-1] < 1.5 * each[0], each
+    cost(d, LISTEN, 4000)
+    # The machine's speed changes, so the last handshakes take turns with a new daemon's first ones.
+    (folder / "new").mkdir()
+    new = daemon({"workers": 2, "acceleration": "relay", "rules": [rule(
+        "r", f"{LB_ADDR[4]}:{LISTEN + 1}", [f"{BACKEND_ADDR[4]}:{BACK}"],
+        tls={"enabled": True, **pair.config()}, timeouts={"handshake_ms": 300})]},
+        wrap=Faults(folder / "new").wrap).start()
+    turns = [(cost(new, LISTEN + 1, 400), cost(d, LISTEN, 400)) for _ in range(5)]
+    new.stop()
+    first, last = map(statistics.mean, zip(*turns))
+    print(f"us of CPU each: {first * 1e6:.0f} at first, {last * 1e6:.0f} at last")
+    assert last < 0.001 * PATIENCE, turns
+    assert last < 1.5 * first, turns
     grown = settled() - blocks
     assert echo.connections == 0
     reasons = collections.Counter(f["reason"] for f in d.wait_flows(10000))
     assert set(reasons) == {"tls_failed", "handshake_timeout"}, reasons
-    assert reasons["handshake_timeout"] == 571 + 3 * 285, reasons
+    assert reasons["handshake_timeout"] == 2 * 571 + 5 * 57, reasons
     if not SAN:
         # A leak of one block per thousand handshakes would be six blocks.
         assert blocks > 100 and grown < 6, f"{blocks} blocks of the heap, {grown} more now"
