@@ -172,7 +172,8 @@ static void print_block(const struct lb_schema_block *block, const void *base,
 	}
 	for (size_t i = 0; i < block->count; i++) {
 		const struct lb_schema_key *key = &block->keys[i];
-		const struct printer below = key->block ? print_enter(p, key) : *p;
+		const struct printer below =
+			key->type == LB_SCHEMA_BLOCK ? print_enter(p, key) : *p;
 
 		if (lb_schema_is_foreign(key, udp) || !print_is_wanted(p, key, base, active) ||
 		    print_is_idle_in_route(p, key, base) || print_is_no_condition(key, base) ||
