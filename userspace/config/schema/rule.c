@@ -796,7 +796,8 @@ static const struct lb_schema_key rule_keys[] = {
 	{"retries", NUMBER(lb_rule_config, retries), RANGE(0, 255), .words = retries_words,
 	 .def = "2", EVERY_PATH, TCP_UDP,
 	 .help = "Number of further attempts after a connect to a backend has failed: 2 means up "
-		 "to three attempts. `each` tries every backend once."},
+		 "to three attempts. `each` tries every backend once. A sticky client whose "
+		 "attempts have all failed gets one more next time."},
 	{"redispatch", BOOL(lb_rule_config, redispatch), .def = "true", EVERY_PATH, TCP_UDP,
 	 .help = "With `true`, a retry may go to another backend. With `false`, all attempts go to "
 		 "the same one."},
