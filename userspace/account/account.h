@@ -149,7 +149,8 @@ void lb_account_end(struct lb_account *a, const struct lb_rule *rule, struct lb_
 
 /*
  * Returns the id of a flow, made from its client's address and port and the time when it was
- * accepted: no two flows share all of these. Never 0.
+ * accepted. Never 0. A client's address and port can have several flows, to different listeners or
+ * by PROXY headers, so the daemon takes that time from lb_loop_stamp_ns().
  */
 uint64_t lb_flow_id(const struct lb_addr *client, uint64_t accept_ns);
 

@@ -10,6 +10,7 @@
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <sys/eventfd.h>
+#include <sys/param.h>
 #include <time.h>
 
 #include "base/cleanup.h"
@@ -18,6 +19,7 @@
 
 #define EVENTS_MAX 256
 #define NS_PER_MS  1000000ull
+#define STAMPS     20000 /* per iteration: more than EVENTS_MAX listeners accept in one */
 
 struct lb_loop {
 	int epoll_fd;
@@ -27,6 +29,7 @@ struct lb_loop {
 	uint32_t load;      /* events of this iteration and tasks of the one before */
 	uint32_t ran;       /* tasks of this iteration */
 	uint64_t now_ns;
+	uint64_t stamp_ns;             /* the last result of lb_loop_stamp_ns() */
 	struct lb_list again;          /* tasks for the next iteration */
 	struct lb_list soon;           /* tasks for the next iteration, which may nap first */
 	struct lb_list this_iteration; /* tasks that were queued before this iteration */
@@ -218,6 +221,14 @@ uint64_t lb_loop_now_ns(const struct lb_loop *loop)
 uint64_t lb_loop_now_ms(const struct lb_loop *loop)
 {
 	return lb_loop_now_ns(loop) / NS_PER_MS;
+}
+
+uint64_t lb_loop_stamp_ns(struct lb_loop *loop)
+{
+	uint64_t now_ns = lb_loop_now_ns(loop);
+
+	loop->stamp_ns = MIN(MAX(loop->stamp_ns + 1, now_ns - STAMPS), now_ns);
+	return loop->stamp_ns;
 }
 
 uint32_t lb_loop_load(const struct lb_loop *loop)

@@ -288,7 +288,8 @@ static bool begin_fill(struct begin *b)
 	f->scope = client->sa.sa_family == AF_INET6 ? client->in6.sin6_scope_id : 0;
 	f->answers = config->udp.answers == LB_ANSWERS_ANY ? 0 : config->udp.answers;
 	f->rule = lb_hash_name(config->name);
-	f->begin_ns = f->side[LB_LEG_CLIENT].last_ns = lb_loop_now_ns(b->udp->loop);
+	f->begin_ns = lb_loop_stamp_ns(b->udp->loop);
+	f->side[LB_LEG_CLIENT].last_ns = lb_loop_now_ns(b->udp->loop);
 	if ((f->from_client &&
 	     !lb_udp_table_link(table, LB_LEG_BACKEND, lb_udp_number(b->entry))) ||
 	    !lb_udp_table_link(table, LB_LEG_CLIENT, lb_udp_number(b->entry)))
@@ -339,7 +340,7 @@ static void begin_give_up(struct begin *b)
 		.listener = &own,
 		.carrier = LB_CARRIER_NONE,
 		.reason = b->reason,
-		.id = lb_flow_id(&c->addr, lb_loop_now_ns(b->udp->loop)),
+		.id = lb_flow_id(&c->addr, lb_loop_stamp_ns(b->udp->loop)),
 	};
 
 	if (b->onward && b->backend && c->question)

@@ -7,13 +7,14 @@ import contextlib
 import json
 import re
 import resource
+import signal
 import socket
 import stat
 import time
 
 import pytest
 
-from lbtest import lane as lanes, machine, peer
+from lbtest import lane as lanes, machine, peer, udp
 from lbtest.daemon import ACCEPTED, PROGRAM, rule
 from lbtest.net import BACKEND, CLIENT
 from lbtest.process import PATIENCE, SAN, run, wait_until
@@ -113,6 +114,32 @@ def test_a_flow_keeps_its_id_when_it_is_grafted(net, daemon):
             talk.exchange(3 << 20)
             wait_until(lambda: d.live_flows()[0]["carrier"] == "graft", 5, "the flow is grafted")
             assert d.live_flows()[0]["id"] == first["id"]
+
+
+def test_flows_of_one_client_port_that_begin_together_differ_in_their_ids(net, daemon):
+    """The daemon stands still while they come, so it takes them in one event-loop iteration."""
+    ports = (6950, 6951, 6952)
+    rules = [rule("r", AT, [TO], accept_proxy_protocol=["0.0.0.0/0"], **RELAY),
+             *(rule(f"u{port}", f"{LISTEN[0]}:{port}", [TO], protocol="udp", **RELAY)
+               for port in ports)]
+    with contextlib.ExitStack() as stack:
+        keep = stack.enter_context
+        keep(net.call(BACKEND, lambda: socket.create_server(BACK)))
+        keep(udp.open_socket(net, BACKEND, *BACK))
+        sender = keep(udp.open_socket(net, CLIENT, "10.81.0.2"))
+        d = keep(daemon({"workers": 1, "rules": rules}))
+        d.process.signal(signal.SIGSTOP)
+        for port in ports:
+            keep(net.connect(*LISTEN)).sendall(b"PROXY TCP4 192.0.2.7 192.0.2.1 4711 80\r\n")
+            sender.sendto(b"ping", (LISTEN[0], port))
+        d.process.signal(signal.SIGCONT)
+        wait_until(lambda: [f["state"] for f in d.live_flows()] == ["carried"] * 6, 5,
+                   d.live_flows)
+        ids = [f["id"] for f in d.live_flows()]
+        for left in reversed(range(6)):
+            d.ctl("kill", ids[left])
+            assert len(d.live_flows()) == left
+        assert sorted(f["id"] for f in d.wait_flows(6)) == sorted(ids)
 
 
 def test_the_backlog_shows_unread_bytes(net, daemon):

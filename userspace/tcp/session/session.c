@@ -406,7 +406,7 @@ void lb_session_new(struct lb_flow_env *env, const struct lb_rule *rule, int fd,
 		close(fd);
 		return;
 	}
-	s->accept_ns = s->came_ns;
+	s->accept_ns = lb_loop_stamp_ns(env->carrier.loop);
 	s->has_token = has_token;
 	lb_session_locate(s, fd);
 	session_enlist(s);
