@@ -15,6 +15,7 @@ from lbtest.certs import Authority
 from lbtest.daemon import rule
 from lbtest.net import BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, SAN, wait_until
+from lbtest.stopwatch import Stopwatch
 from lbtest.traffic import DOWN, UP
 
 LISTEN, BACK = 6970, 7970
@@ -31,6 +32,20 @@ mainly_sockmap = pytest.mark.parametrize(
 
 def endpoint(addr, port):
     return f"[{addr}]:{port}" if ":" in addr else f"{addr}:{port}"
+
+
+def assert_rate(got, rate, watch):
+    """<got> bytes have arrived at <rate>. What a stalled machine has missed is not made up for."""
+    told = got, rate, watch.seconds, watch.stalled
+    assert watch.stalled < watch.seconds / 2, told
+    assert got <= rate * watch.seconds * (1 + OFF), told
+    assert got >= rate * (watch.seconds - watch.stalled) * (1 - OFF), told
+
+
+def assert_bulk_rate(t, direction, rate, **more):
+    with Stopwatch() as watch:
+        got = t.bulk(direction, 3, **more)
+    assert_rate(sum(got), rate, watch)
 
 
 class Limited:
@@ -106,15 +121,15 @@ def test_a_limit_holds_within_five_percent_with_fair_shares(limited, carrier, si
         parts = []
         # The total counts from the first byte. The shares leave out the first part, in which the
         # first connections use up the burst.
-        for part in (0.5, seconds - 0.5):
-            before = [f.got[direction] for f in t.flows]
-            if kind == "bulk":
-                t.bulk(direction, part)
-            else:
-                t.messages(40, part)
-            parts.append([f.got[direction] - b for f, b in zip(t.flows, before)])
-        total = sum(map(sum, parts))
-        assert abs(total / (rate * seconds) - 1) <= OFF, (total, rate * seconds)
+        with Stopwatch() as watch:
+            for part in (0.5, seconds - 0.5):
+                before = [f.got[direction] for f in t.flows]
+                if kind == "bulk":
+                    t.bulk(direction, part)
+                else:
+                    t.messages(40, part)
+                parts.append([f.got[direction] - b for f, b in zip(t.flows, before)])
+        assert_rate(sum(map(sum, parts)), rate, watch)
         # The speed of a flow of messages also depends on how soon its answers come. On a busy
         # machine that differs, and other flows use the rest.
         assert traffic.fairness(parts[1]) >= (0.8 if kind == "bulk" else 0.4), sorted(parts[1])
@@ -139,7 +154,7 @@ def test_an_ipv6_client_is_limited_too(limited, carrier):
     site = limited(carrier, {"client": {"download_per_sec": MB}}, family=6)
     with site.traffic(5) as t:
         site.settle(5)
-        assert abs(traffic.error(t.bulk(DOWN, 3), 3 * MB)) <= OFF
+        assert_bulk_rate(t, DOWN, MB)
 
 
 @pytest.fixture
@@ -160,10 +175,11 @@ def test_each_client_has_its_own_limit_and_all_share_the_backends(second_client,
                              "backend": {"download_per_sec": 2 * MB}})
     with site.traffic(8, sources) as t:
         site.settle(8)
-        got = t.bulk(UP, 3)
+        with Stopwatch() as watch:
+            got = t.bulk(UP, 3)
         for i in range(2):
-            assert abs(traffic.error(got[i::2], 3 * MB)) <= OFF, got
-        assert abs(traffic.error(t.bulk(DOWN, 3), 6 * MB)) <= OFF
+            assert_rate(sum(got[i::2]), MB, watch)
+        assert_bulk_rate(t, DOWN, 2 * MB)
         assert site.daemon.metric("l4lb_bandwidth_limit_clients") == 2
 
 
@@ -189,7 +205,7 @@ def test_idle_connections_take_no_share_of_the_limit(limited, carrier):
         # On sockmap, a stream that begins while an answer is in flight may exceed the limit for a
         # moment (limits.md).
         time.sleep(0.2)
-        assert abs(traffic.error(t.bulk(UP, 3, busy=3), 3 * MB)) <= OFF
+        assert_bulk_rate(t, UP, MB, busy=3)
 
 
 def test_connections_that_wait_for_their_limit_take_no_cpu(limited, carrier):
@@ -254,7 +270,7 @@ def test_limits_hold_without_bpf_rights(daemon):
     d = daemon(config, wrap=("setpriv", "--bounding-set=-all", "--inh-caps=-all")).start()
     assert d.refusal("sockmap") == "no_cap"
     with traffic.Traffic(d.net, (LB_ADDR[4], LISTEN), (BACKEND_ADDR[4], BACK), 10) as t:
-        assert abs(traffic.error(t.bulk(DOWN, 3), 3 * MB)) <= OFF
+        assert_bulk_rate(t, DOWN, MB)
     d.stop()
 
 
@@ -274,13 +290,13 @@ def test_limits_hold_for_tls(net, daemon, tmp_path):
                  tls={"enabled": True, **ca.issue("app.example").config()},
                  bandwidth_limit={"enabled": True, "client": {"download_per_sec": MB}})]}).start()
         with tls.connect(net, (LB_ADDR[4], LISTEN), tls.client_context(ca.cert)) as c:
-            begin, got = time.monotonic(), b""
-            while len(got) < len(data):
-                got += c.recv(65536)
-            took = time.monotonic() - begin
+            got = bytearray()
+            with Stopwatch() as watch:
+                while len(got) < len(data):
+                    got += c.recv(65536)
         assert got == data
         # The burst, 0.05 s of the rate, arrives at once.
-        assert abs(took / (len(data) / MB - 0.05) - 1) <= OFF, took
+        assert_rate(len(data) - 0.05 * MB, MB, watch)
         flow, = d.wait_flows(1)
         assert flow["why"] == "tls" and int(flow["down"]) == len(data), flow
         d.stop()
