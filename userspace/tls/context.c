@@ -382,7 +382,9 @@ static int context_trust_authorities(X509_STORE *store, const char *key, const c
 	if (err)
 		return err;
 	ERR_clear_error();
-	while ((cert = PEM_read_bio_X509(pem.bio, NULL, context_no_passphrase, &(bool){false}))) {
+	/* Only this reader also takes a TRUSTED CERTIFICATE, with the uses that it allows. */
+	while ((cert = PEM_read_bio_X509_AUX(pem.bio, NULL, context_no_passphrase,
+					     &(bool){false}))) {
 		bool added = X509_STORE_add_cert(store, cert) == 1;
 
 		X509_free(cert);

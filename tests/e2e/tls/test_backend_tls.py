@@ -137,6 +137,25 @@ def test_backends_with_bad_certificates_get_no_data_and_the_log_says_why(net, st
     assert not received, "a backend with a bad certificate received data"
 
 
+@pytest.mark.parametrize("setting", ["-addtrust", "-addreject"])
+def test_an_authority_with_trust_settings_counts_as_these_say(net, start, serve, ca, pair, folder,
+                                                              setting):
+    """The file has a block TRUSTED CERTIFICATE behind an ordinary one."""
+    bundle = folder / "bundle.pem"
+    bundle.write_text(Authority(folder).cert.read_text() + run(
+        "openssl", "x509", "-in", ca.cert, setting, "serverAuth").stdout)
+    serve(tls.serving(pair, tls.echo))
+    d = start({"ca": str(bundle)})
+    if setting == "-addtrust":
+        with net.connect(*AT) as c:
+            ping(c)
+    else:
+        assert is_refused(net)
+        d.wait_flows(1)
+        assert 'detail="certificate rejected"' in d.access_log.read_text()
+    d.stop()
+
+
 def plain(conn, stop):
     conn.recv(1000)
     conn.sendall(b"HTTP/1.0 400 Bad Request\r\n\r\n")

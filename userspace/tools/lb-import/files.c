@@ -79,7 +79,8 @@ static STACK_OF(X509) * files_read(const struct lb_job *job, const char *path, i
 	(void)lb_read_all(fd, data, PEM_BYTES_MAX, &size);
 	all = sk_X509_new_null();
 	bio = BIO_new_mem_buf(data, (int)size);
-	while (bio && most-- && (cert = PEM_read_bio_X509(bio, NULL, files_no_passphrase, NULL)))
+	while (bio && most-- &&
+	       (cert = PEM_read_bio_X509_AUX(bio, NULL, files_no_passphrase, NULL)))
 		if (!sk_X509_push(all, cert))
 			X509_free(cert);
 	BIO_free(bio);
