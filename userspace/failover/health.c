@@ -126,6 +126,15 @@ static uint64_t health_fresh_ms(const struct watched *w, bool up)
 	       check.connect_timeout_ms + check.timeout_ms;
 }
 
+/* On each node, a unix socket or a loopback address is another server. */
+static bool health_asks_own_host(const struct watched *w)
+{
+	const struct lb_check_target to = health_target_of(w);
+
+	return lb_addr_is_unix(&w->backend->addr) || lb_addr_is_loopback(&w->backend->addr) ||
+	       lb_addr_is_loopback(&to.address);
+}
+
 static void health_end_sharing(struct watched *w)
 {
 	if (w->shared)
@@ -142,9 +151,8 @@ static void health_renew_sharing(struct watched *w)
 	const struct lb_health_check_config *check = &w->rule->config->health_check;
 
 	health_end_sharing(w);
-	/* On each node, a unix socket is another server. */
-	if (!w->check || !check->share || !w->health->opts.opinions ||
-	    lb_addr_is_unix(&w->backend->addr) || health_name_subject(w, &w->subject))
+	if (!w->check || !check->share || !w->health->opts.opinions || health_asks_own_host(w) ||
+	    health_name_subject(w, &w->subject))
 		return;
 	w->shared =
 		!lb_opinions_watch(w->health->opts.opinions, w->subject, health_fresh_ms(w, true));

@@ -25,7 +25,7 @@ SOON = 20
 class Site:
     """A cluster of three load balancers, and a fourth node with their backend."""
 
-    def __init__(self, folder, share=True, **check):
+    def __init__(self, folder, share=True, back=BACK, **check):
         key = folder / "cluster.key"
         key.write_text("33" * 32 + "\n")
         key.chmod(0o600)
@@ -35,7 +35,7 @@ class Site:
             "cluster": {"enabled": True, "name": f"node-{i}", "bind_addr": f"{node.addr}:{PORT}",
                         "peers": [f"{n.addr}:{PORT}" for n in self.nodes.nodes[:COUNT]],
                         "key_file": str(key)},
-            "rules": [rule("r", f"{node.addr}:6990", [BACK], acceleration="relay", retries=0,
+            "rules": [rule("r", f"{node.addr}:6990", [back], acceleration="relay", retries=0,
                            timeouts={"connect_ms": 500},
                            health_check={"enabled": True, "interval_ms": int(INTERVAL_S * 1000),
                                          "timeout_ms": 1000, "share": share, **check})],
@@ -130,6 +130,17 @@ def test_a_node_that_relies_on_others_shows_the_present_cause(site):
         s.wait("another cause", lambda rows: not any("refused" in r["cause"] for r in rows))
         assert s.settled()[1] == other
         assert len({r["cause"] for r in s.rows()}) == 1
+
+
+@pytest.mark.parametrize("keys", [{"back": "127.0.0.1:7990"}, {"address": "127.0.0.1"}], ids=str)
+def test_each_node_checks_its_own_loopback_address(site, keys):
+    s = site(**keys)
+    with contextlib.ExitStack() as stack:
+        for node in s.nodes.nodes[:COUNT]:
+            stack.callback(Backend(node, 7990, says_y, "127.0.0.1").close)
+        s.wait("all are up", lambda rows: all(r["state"] == "up" for r in rows))
+        count_checks(s, range(COUNT), 8)
+        assert [r["checked_by"] for r in s.rows()] == ["own"] * COUNT
 
 
 def test_two_nodes_check_for_three(site):
