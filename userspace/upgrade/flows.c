@@ -351,6 +351,7 @@ static bool takeover_flows_move_waiters(struct lb_takeover_flows *f)
 	/* If the other daemon ends so early, it has failed, and its flows need no slots. */
 	if (!r.is_patient || poll(&(struct pollfd){.fd = f->fd, .events = POLLRDHUP}, 1, 0) <= 0)
 		takeover_flows_collect(&r, takeover_flows_survey);
+	lb_takeover_waiters_end(f->waiters);
 	if (r.has_waiters)
 		takeover_flows_collect(&r, takeover_flows_wants_waiter);
 	takeover_flows_send_waiters(&r);

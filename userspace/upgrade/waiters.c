@@ -31,14 +31,20 @@ struct shared {
 	uint8_t found;
 };
 
+/* What the survey has found for one rule or route. */
+struct finding {
+	uint8_t found;
+	uint32_t for_slot, for_backend; /* the sessions that wait in its two queues */
+};
+
 struct lb_takeover_waiters {
 	const struct lb_service *s;
 	struct lb_flow_slots *kept;
 	size_t kept_count;
 	struct shared *shared;
 	size_t shared_count;
-	uint64_t now_ms; /* when the survey began */
-	uint8_t found[]; /* by the index of the rule */
+	uint64_t now_ms;        /* when the survey began */
+	struct finding rules[]; /* by the index of the rule */
 };
 
 /* --- the survey ------------------------------------------------------------------------------- */
@@ -53,9 +59,9 @@ static struct shared *waiters_find_shared(const struct lb_takeover_waiters *w, c
 
 static void waiters_mark(struct lb_takeover_waiters *w, const struct lb_rule *rule, uint8_t found)
 {
-	if (w->found[rule->index] & found)
+	if (w->rules[rule->index].found & found)
 		return;
-	w->found[rule->index] |= found;
+	w->rules[rule->index].found |= found;
 	for (size_t i = 0; i < rule->config->shared_limits_count; i++) {
 		const struct shared fresh = {rule->config->shared_limits[i].name, found};
 		struct shared *known = waiters_find_shared(w, fresh.name);
@@ -70,7 +76,7 @@ static void waiters_mark(struct lb_takeover_waiters *w, const struct lb_rule *ru
 /* Returns what was found for <rule>, and for the rules that share a limit with it. */
 static uint8_t waiters_found_around(const struct lb_takeover_waiters *w, const struct lb_rule *rule)
 {
-	uint8_t found = w->found[rule->index];
+	uint8_t found = w->rules[rule->index].found;
 
 	for (size_t i = 0; i < rule->config->shared_limits_count; i++) {
 		const struct shared *l =
@@ -94,19 +100,41 @@ static bool waiters_is_overdue(const struct lb_takeover_waiters *w, const struct
 void lb_takeover_waiters_begin(struct lb_takeover_waiters *w)
 {
 	w->now_ms = lb_clock_ms();
-	memset(w->found, 0, w->s->rules_count);
+	memset(w->rules, 0, w->s->rules_count * sizeof(w->rules[0]));
 	w->shared_count = 0;
 }
 
 void lb_takeover_waiters_note(struct lb_takeover_waiters *w, const struct lb_session *s,
 			      bool counts, bool can_move)
 {
+	w->rules[s->rule->index].for_slot += s->awaits_slot;
+	w->rules[s->served_by->index].for_backend += s->waiting;
 	if (s->waiting || s->awaits_slot)
 		waiters_mark(w, s->rule, !can_move && waiters_is_overdue(w, s) ? STARVES : WAITS);
 	if (counts && s->backend)
-		w->found[s->served_by->index] |= HAS_BACKEND;
+		w->rules[s->served_by->index].found |= HAS_BACKEND;
 	if (counts && (s->backend || s->has_rule_slot))
 		waiters_mark(w, s->rule, HAS_SLOT);
+}
+
+/*
+ * The workers go on during a survey, so a slot can pass from a session that it has not seen yet to
+ * a waiter that it has seen. Then a queue has become shorter, and the slot counts as held here.
+ */
+void lb_takeover_waiters_end(struct lb_takeover_waiters *w)
+{
+	for (size_t i = 0; i < w->s->rules_count; i++) {
+		const struct lb_rule *rule = &w->s->rules[i];
+		struct finding *f = &w->rules[i];
+		bool has_backend =
+			f->for_backend && f->for_backend > lb_select_waiting(rule->select);
+
+		if (has_backend)
+			f->found |= HAS_BACKEND;
+		if (has_backend ||
+		    (f->for_slot && f->for_slot > lb_rule_limit_waiting(rule->limit)))
+			waiters_mark(w, lb_rule_whole(rule), HAS_SLOT);
+	}
 }
 
 bool lb_takeover_waiters_may_move(const struct lb_takeover_waiters *w, const struct lb_session *s)
@@ -116,10 +144,10 @@ bool lb_takeover_waiters_may_move(const struct lb_takeover_waiters *w, const str
 	if (waiters_is_overdue(w, s))
 		return true;
 	if (s->waiting)
-		return !(w->found[s->served_by->index] & HAS_BACKEND);
+		return !(w->rules[s->served_by->index].found & HAS_BACKEND);
 	/* While the rule's own limit is full, the slots of other rules are of no use. */
 	if (own_max && lb_rule_limit_usage(s->rule->limit).used >= own_max)
-		return !(w->found[s->rule->index] & HAS_SLOT);
+		return !(w->rules[s->rule->index].found & HAS_SLOT);
 	return !(waiters_found_around(w, s->rule) & HAS_SLOT);
 }
 
@@ -145,7 +173,8 @@ void lb_takeover_waiters_release(struct lb_takeover_waiters *w)
 
 int lb_takeover_waiters_new(struct lb_takeover_waiters **ret, const struct lb_service *s)
 {
-	struct lb_takeover_waiters *w = calloc(1, sizeof(*w) + s->rules_count);
+	struct lb_takeover_waiters *w =
+		calloc(1, sizeof(*w) + s->rules_count * sizeof(w->rules[0]));
 
 	if (!w)
 		return -ENOMEM;

@@ -40,7 +40,9 @@ void lb_takeover_waiters_begin(struct lb_takeover_waiters *w);
  */
 void lb_takeover_waiters_note(struct lb_takeover_waiters *w, const struct lb_session *s,
 			      bool counts, bool can_move);
-/* Whether the waiter <s> may move. Threads as above. */
+/* Ends the survey. */
+void lb_takeover_waiters_end(struct lb_takeover_waiters *w);
+/* Whether the waiter <s> may move. The worker's thread, while the main thread waits. */
 bool lb_takeover_waiters_may_move(const struct lb_takeover_waiters *w, const struct lb_session *s);
 /* Gives back the kept slots that no session of the survey waits for, or that one must get. */
 void lb_takeover_waiters_release(struct lb_takeover_waiters *w);
