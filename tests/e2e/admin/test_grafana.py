@@ -18,7 +18,7 @@ from lbtest.daemon import ACCEPTED, rule
 from lbtest.net import CLIENT, LB
 from lbtest.process import ROOT, wait_until
 
-ADDR = "127.0.0.1:19090"
+ADDR = "127.0.0.1:9090"
 CONFIG = """
 global: {{scrape_interval: 500ms, evaluation_interval: 1s}}
 rule_files: ["{alerts}"]

@@ -552,7 +552,7 @@ def test_no_client_is_refused_while_reloads_change_routes_and_backends(net, daem
               for letter, client in zip("AB", ["192.0.2.1", "192.0.2.2"])]
     for letter, one in zip("AB", rounds):
         # Further rules make a reload take longer.
-        one["rules"] += [rule(f"x{n}", f"127.0.0.1:{20000 + n}", [addr(letter)])
+        one["rules"] += [rule(f"x{n}", f"127.0.0.2:{20000 + n}", [addr(letter)])
                          for n in range(100)]
     met, done = [], threading.Event()
     with daemon(rounds[1]) as d, ThreadPoolExecutor() as pool:
@@ -600,7 +600,7 @@ def test_no_client_gets_around_tls_while_reloads_move_it(net, daemon, backends, 
               config("B", acceleration, tls=pair.config()), config("C", acceleration)]
     for i, one in enumerate(rounds):
         # Further rules make a reload take longer.
-        one["rules"] += [rule(f"x{n}", f"127.0.0.1:{20000 + n}", [addr(PLAIN[i])])
+        one["rules"] += [rule(f"x{n}", f"127.0.0.2:{20000 + n}", [addr(PLAIN[i])])
                          for n in range(100)]
     met, done = [], threading.Event()
     crowd = [threading.Thread(target=knock) for _ in range(3)]
