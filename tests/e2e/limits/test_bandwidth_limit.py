@@ -281,6 +281,7 @@ def test_limits_hold_for_tls(net, daemon, tmp_path):
     ca = Authority(tmp_path)
 
     def send(conn, _):
+        conn.recv(1)
         conn.sendall(data)
         conn.recv(1)
     backend = Backend(net, BACK, send)
@@ -292,6 +293,7 @@ def test_limits_hold_for_tls(net, daemon, tmp_path):
         with tls.connect(net, (LB_ADDR[4], LISTEN), tls.client_context(ca.cert)) as c:
             got = bytearray()
             with Stopwatch() as watch:
+                c.sendall(b"!")
                 while len(got) < len(data):
                     got += c.recv(65536)
         assert got == data

@@ -3,6 +3,7 @@
 Compares what the two sides have shown. The daemon may be quicker than the original, and may serve
 clients that the original fails. The order of servers and the values of hashes do not count.
 """
+import dataclasses
 import itertools
 import math
 from collections import Counter
@@ -165,8 +166,10 @@ class Verdict:
 
     def _more(self, what, select):
         """Whether select() finds more clients of the import, before or after all has settled."""
-        first, second = select(self.original.stream + self.original.census), \
-            select(self._with_twins())
+        first = select(self.original.stream + self.original.census)
+        # A stall may have met clients of the import alone.
+        second = select([dataclasses.replace(visit, took=visit.took - self.act.stall)
+                         for visit in self._with_twins()])
         # By chance, none of a few clients may have met the failure.
         few = 3 if self.plan.by_chance and not self.plan.affinity and self.original.stream else 0
         if not first and len(second) > few:
