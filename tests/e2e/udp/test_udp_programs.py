@@ -23,6 +23,7 @@ from lbtest.net import BACKEND, CLIENT, LB_ADDR
 from lbtest.process import run, wait_until
 from lbtest.udp_programs import (LARGE, ONE_HOST, SECONDS, Site, check_download_by_http3, dig,
                                  serials, start_nsd)
+from lbtest.udp_wire import every_icmp_error
 
 
 @pytest.fixture(params=[*udp.PATHS, ONE_HOST])
@@ -65,7 +66,9 @@ def test_no_question_is_lost_when_a_name_server_stops(site):
     first.wait(10)
     wait_until(lambda: not run(*site.net.inside(site.servers), "ss", "-Hlun", "src",
                                site.hosts[0]).stdout, 10, "its children have ended", every=0.05)
-    assert dig(site, "+short", *["ns.example.org"] * 8).split() == [site.hosts[1]] * 8
+    # By default a host refuses only six in a row, and a busy daemon may eject it after the seventh.
+    with every_icmp_error(site.net, site.servers):
+        assert dig(site, "+short", *["ns.example.org"] * 8).split() == [site.hosts[1]] * 8
     wait_until(lambda: d.metric("l4lb_backend_health_status", rule="dns-udp") == 1, 20,
                "the check has noticed", every=0.1)
 
