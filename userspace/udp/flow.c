@@ -229,6 +229,8 @@ void lb_udp_end(struct lb_udp_entry *e, enum lb_reason reason, int error)
 {
 	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
 
+	e->has_retry = (reason == LB_REASON_BACKEND_DOWN || reason == LB_REASON_DRAINED) &&
+		       !e->socket && lb_udp_may_retry(e);
 	lb_udp_rest(e);
 	flow_record_end(e, &client, reason, error);
 	lb_slots_release(&e->slots, &client);

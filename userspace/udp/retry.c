@@ -36,6 +36,15 @@ void lb_udp_history_free(struct lb_udp_history **h)
 	free(LB_TAKE_PTR(*h));
 }
 
+bool lb_udp_may_retry(const struct lb_udp_entry *e)
+{
+	const struct lb_udp_history none = {0}, *h = e->history ?: &none;
+
+	/* A datagram cannot wait for the same backend, so every retry goes to another one. */
+	return e->rule->config->redispatch &&
+	       h->tries < (uint64_t)e->rule->config->retries + h->has_spare;
+}
+
 /* Reports the failure, and adds it to the history. Returns whether the client has a try left. */
 static bool retry_note(struct lb_udp_entry *e, int error)
 {
@@ -54,8 +63,7 @@ static bool retry_note(struct lb_udp_entry *e, int error)
 	lb_failed_tries_add(&e->history->failed, &failed);
 	if (!e->history->tries)
 		e->history->has_spare = e->sticky && retries && lb_sticky_is_failing(e->sticky);
-	/* A datagram cannot wait for the same backend, so every retry goes to another one. */
-	return e->rule->config->redispatch && e->history->tries < retries + e->history->has_spare;
+	return lb_udp_may_retry(e);
 }
 
 /* Ends <e>, and gives <m> to the flow that its client has next. */
@@ -92,6 +100,15 @@ static void retry_send_again(struct lb_udp_entry *e, const struct lb_udp_message
 		lb_udp_ask_again(next, m);
 }
 
+/* The backend of the resting entry <e> has gone out of service while it refused <m>. */
+static void retry_after_end(struct lb_udp_entry *e, const struct lb_udp_message *m)
+{
+	const struct lb_udp_flow *f = lb_udp_flow_of(e);
+	const struct lb_addr client = lb_udp_client_of(f), own = lb_udp_own_of(f);
+
+	lb_udp_ask_anew(e->udp, &client, &own, m);
+}
+
 /* Gives <e>, which its backend has never served, another backend. */
 static void retry_move(struct lb_udp_entry *e, const struct lb_udp_message *m, int error)
 {
@@ -113,6 +130,8 @@ void lb_udp_refused(struct lb_udp_entry *e, const struct lb_udp_message *m, int 
 	if (!e->rule) {
 		if (e->moved)
 			retry_send_again(e, m);
+		else if (e->has_retry && m)
+			retry_after_end(e, m);
 		return;
 	}
 	/* The backend is not to blame. The client's next datagram gets another source. */

@@ -302,14 +302,14 @@ def test_questions_that_no_backend_answers_eject_none(udp, back):
     assert not d.count_log("is ejected")
 
 
-def report(udp, seen, kind, code, payload):
-    """The client's host sends an ICMP error about a datagram to backend 0, as a router might."""
+def report(udp, seen, kind, code, payload, side=CLIENT):
+    """The host <side> sends an ICMP error about a datagram to backend 0, as a router might."""
     quoted = struct.pack("!BxH4xBBxx4s4s4H", 0x45, 28 + len(payload), 64, socket.IPPROTO_UDP,
                          socket.inet_aton(seen.peer[0]), socket.inet_aton(BACKEND_ADDR[4]),
                          seen.peer[1], BACK, 8 + len(payload), 0) + payload
     rest = bytes(4) + quoted
     checksum = -int.from_bytes(bytes([kind, code]) + rest, "big") % 0xffff
-    with udp.net.call(CLIENT, socket.socket, socket.AF_INET, socket.SOCK_RAW,
+    with udp.net.call(side, socket.socket, socket.AF_INET, socket.SOCK_RAW,
                       socket.IPPROTO_ICMP) as raw:
         raw.sendto(struct.pack("!BBH", kind, code, checksum) + rest, (seen.peer[0], 0))
 
@@ -325,6 +325,30 @@ def test_icmp_of_a_third_host_brings_no_payload_to_a_backend(udp):
     assert udp.line_of(client)["reason"] == "reset_by_backend"
     client.ask()
     assert d.metric(FAILURES) == 1 and len(udp.seen) == 3
+
+
+@pytest.mark.parametrize("reason, retries", [("backend_down", 2), ("drained", 2),
+                                             ("backend_down", 0)])
+def test_a_refusal_that_comes_after_the_end_of_its_flow_loses_no_question(udp, reason, retries):
+    """Other clients' refusals eject the backend, or a reload removes it, while ICMP is under way."""
+    udp.server(0, answer=silent)
+    udp.server(1)
+    keys = {**IN_ORDER, "udp": {"answers": 1, "rest_ms": HOUR}, "timeouts": {"idle_ms": HOUR},
+            "retries": retries, "passive_health": {"failures": 1}}
+    udp.start(udp.rule(**keys))
+    client = udp.client()
+    seen = client.tell(unique(10))
+    if reason == "drained":
+        udp.reload(udp.rule(**{**keys, "back": (1,)}))
+    else:
+        udp.servers[0].close()
+        udp.client().send()
+    assert udp.line_of(client)["reason"] == reason
+    report(udp, seen, 3, 3, seen.data, BACKEND)
+    if retries:
+        assert client.receive() == seen.data
+    client.ask()
+    assert [s.backend for s in udp.seen if s.data == seen.data] == [0, 1][:1 + bool(retries)]
 
 
 @both_families
