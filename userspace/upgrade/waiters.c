@@ -23,6 +23,7 @@ enum {
 	HAS_SLOT = 2,    /* a session has a slot in the rule's limit */
 	WAITS = 4,       /* a session of the rule is in a queue */
 	STARVES = 8,     /* such a session is overdue, and cannot move */
+	ADVANCED = 16,   /* such a session has left its queue during the survey */
 };
 
 /* A shared limit in which the survey has found something. */
@@ -119,21 +120,17 @@ void lb_takeover_waiters_note(struct lb_takeover_waiters *w, const struct lb_ses
 
 /*
  * The workers go on during a survey, so a slot can pass from a session that it has not seen yet to
- * a waiter that it has seen. Then a queue has become shorter, and the slot counts as held here.
+ * a waiter that it has seen. Then a queue has become shorter, and its waiters stay for now.
  */
 void lb_takeover_waiters_end(struct lb_takeover_waiters *w)
 {
 	for (size_t i = 0; i < w->s->rules_count; i++) {
 		const struct lb_rule *rule = &w->s->rules[i];
-		struct finding *f = &w->rules[i];
-		bool has_backend =
-			f->for_backend && f->for_backend > lb_select_waiting(rule->select);
+		const struct finding *f = &w->rules[i];
 
-		if (has_backend)
-			f->found |= HAS_BACKEND;
-		if (has_backend ||
+		if ((f->for_backend && f->for_backend > lb_select_waiting(rule->select)) ||
 		    (f->for_slot && f->for_slot > lb_rule_limit_waiting(rule->limit)))
-			waiters_mark(w, lb_rule_whole(rule), HAS_SLOT);
+			waiters_mark(w, lb_rule_whole(rule), ADVANCED);
 	}
 }
 
@@ -143,6 +140,8 @@ bool lb_takeover_waiters_may_move(const struct lb_takeover_waiters *w, const str
 
 	if (waiters_is_overdue(w, s))
 		return true;
+	if (waiters_found_around(w, s->rule) & ADVANCED)
+		return false;
 	if (s->waiting)
 		return !(w->rules[s->served_by->index].found & HAS_BACKEND);
 	/* While the rule's own limit is full, the slots of other rules are of no use. */
