@@ -225,12 +225,21 @@ static void flow_record_end(const struct lb_udp_entry *e, const struct lb_addr *
 	lb_account_end(e->udp->opts.account, e->rule, e->backend, &r);
 }
 
+/*
+ * ICMP errors may be under way when a backend goes out of service. The new flow of such a datagram
+ * has all its tries, so one that has been retried already could go round for ever.
+ */
+static bool flow_has_retry(const struct lb_udp_entry *e, enum lb_reason reason)
+{
+	return (reason == LB_REASON_BACKEND_DOWN || reason == LB_REASON_DRAINED) && !e->history &&
+	       !e->socket && e->rule->config->redispatch && e->rule->config->retries;
+}
+
 void lb_udp_end(struct lb_udp_entry *e, enum lb_reason reason, int error)
 {
 	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
 
-	e->has_retry = (reason == LB_REASON_BACKEND_DOWN || reason == LB_REASON_DRAINED) &&
-		       !e->socket && lb_udp_may_retry(e);
+	e->has_retry = flow_has_retry(e, reason);
 	lb_udp_rest(e);
 	flow_record_end(e, &client, reason, error);
 	lb_slots_release(&e->slots, &client);

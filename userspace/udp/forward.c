@@ -216,13 +216,13 @@ static void forward_on_question(struct lb_udp *u, struct lb_udp_letter *l)
 
 /* Sends <m> on its way to the rule of <l>. It has come by a socket that is no listener. */
 static void forward_stray_question(struct lb_udp *u, struct lb_udp_listener *l,
-				   const struct lb_udp_message *m)
+				   const struct lb_udp_message *m, bool has_paid)
 {
 	const struct lb_udp_key key = forward_key_of(m);
 	const struct lb_udp_way way = lb_udp_turn_way(u, l, &key);
+	const struct lb_udp_question q = {.listener = l, .lane = way.lane, .has_paid = has_paid};
 
-	forward_post_question(u, way.to, &(struct lb_udp_question){.listener = l, .lane = way.lane},
-			      m);
+	forward_post_question(u, way.to, &q, m);
 }
 
 void lb_udp_ask_anew(struct lb_udp *u, const struct lb_addr *client, const struct lb_addr *own,
@@ -236,7 +236,7 @@ void lb_udp_ask_anew(struct lb_udp *u, const struct lb_addr *client, const struc
 	asked.own_port = lb_addr_port(own);
 	lb_addr_set_port(&asked.own, 0);
 	if (l)
-		forward_stray_question(u, l, &asked);
+		forward_stray_question(u, l, &asked, true);
 	else
 		forward_drop(u, LB_UDP_DROP_STOPPING, m);
 }
@@ -444,7 +444,7 @@ void lb_udp_on_flow_socket(struct lb_watch *w, uint32_t events)
 		lb_addr_set_port(&own, s->port);
 		l = lb_udp_listener_at(s->udp, &own);
 		if (l && forward_is_from_client(s->udp, l, m))
-			forward_stray_question(s->udp, l, m);
+			forward_stray_question(s->udp, l, m, false);
 		else
 			forward_drop(s->udp, LB_UDP_DROP_STOPPING, m);
 	}
@@ -525,7 +525,7 @@ static void forward_stray(struct lb_udp *u, const struct lb_udp_message *m)
 	}
 	l = forward_listener_for(u, NULL, m);
 	if (l)
-		forward_stray_question(u, l, m);
+		forward_stray_question(u, l, m, false);
 }
 
 void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events)

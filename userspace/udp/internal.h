@@ -146,7 +146,7 @@ struct lb_udp_entry {
 	bool answered;           /* the first answer is counted */
 	bool served;             /* the backend has answered, or has long enough not refused */
 	bool moved;              /* it rests, and its flow goes on in another entry */
-	bool has_retry;          /* it rests because its backend is out, with a try left */
+	bool has_retry;          /* it rests, and a datagram that is refused begins a new flow */
 	bool unawaited;          /* the stop does not wait for it */
 	uint8_t check;           /* enum lb_udp_check */
 	uint16_t socket;         /* 1 + its index in <flow_sockets>; 0: it has none */
@@ -382,7 +382,7 @@ void lb_udp_read_listener(struct lb_udp_listener *l);
 void lb_udp_on_listener(struct lb_watch *w, uint32_t events);
 void lb_udp_on_flow_socket(struct lb_watch *w, uint32_t events);
 void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events);
-/* Sends <m> on its way again, as if <client> had just sent it to <own>. */
+/* Sends <m> on its way again, as if <client> had just sent it to <own>. It needs no token. */
 void lb_udp_ask_anew(struct lb_udp *u, const struct lb_addr *client, const struct lb_addr *own,
 		     const struct lb_udp_message *m);
 /*
@@ -441,8 +441,6 @@ struct lb_addr lb_udp_source_address(const struct lb_udp *u, const struct lb_bac
  * is that datagram; NULL: it is lost.
  */
 void lb_udp_refused(struct lb_udp_entry *e, const struct lb_udp_message *m, int error);
-/* Whether the client of the open flow <e> may try another backend. */
-bool lb_udp_may_retry(const struct lb_udp_entry *e);
 /* Acts on the ICMP errors that <port> has got. */
 void lb_udp_read_errors(struct lb_udp *u, struct lb_udp_port *port);
 /* Does nothing for NULL inside. */

@@ -36,15 +36,6 @@ void lb_udp_history_free(struct lb_udp_history **h)
 	free(LB_TAKE_PTR(*h));
 }
 
-bool lb_udp_may_retry(const struct lb_udp_entry *e)
-{
-	const struct lb_udp_history none = {0}, *h = e->history ?: &none;
-
-	/* A datagram cannot wait for the same backend, so every retry goes to another one. */
-	return e->rule->config->redispatch &&
-	       h->tries < (uint64_t)e->rule->config->retries + h->has_spare;
-}
-
 /* Reports the failure, and adds it to the history. Returns whether the client has a try left. */
 static bool retry_note(struct lb_udp_entry *e, int error)
 {
@@ -63,7 +54,8 @@ static bool retry_note(struct lb_udp_entry *e, int error)
 	lb_failed_tries_add(&e->history->failed, &failed);
 	if (!e->history->tries)
 		e->history->has_spare = e->sticky && retries && lb_sticky_is_failing(e->sticky);
-	return lb_udp_may_retry(e);
+	/* A datagram cannot wait for the same backend, so every retry goes to another one. */
+	return e->rule->config->redispatch && e->history->tries < retries + e->history->has_spare;
 }
 
 /* Ends <e>, and gives <m> to the flow that its client has next. */

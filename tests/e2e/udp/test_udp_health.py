@@ -75,7 +75,7 @@ def nsd(net, home, family):
 
 @one_path
 @pytest.mark.parametrize("family", [4, pytest.param(6, marks=pytest.mark.long)])
-def test_one_dns_check_serves_rules_of_both_protocols(udp, tmp_path, family):
+def test_one_dns_check_serves_rules_of_both_protocols(udp, every_error, tmp_path, family):
     questions = {"root": {}, "known": {"dns_name": "ns.example.org", "dns_type": "a"},
                  "missing": {"dns_name": "no.example.org"},
                  "expected": {"dns_name": "no.example.org", "expect_rcode": "nxdomain"}}
@@ -327,14 +327,15 @@ def test_icmp_of_a_third_host_brings_no_payload_to_a_backend(udp):
     assert d.metric(FAILURES) == 1 and len(udp.seen) == 3
 
 
-@pytest.mark.parametrize("reason, retries", [("backend_down", 2), ("drained", 2),
-                                             ("backend_down", 0)])
-def test_a_refusal_that_comes_after_the_end_of_its_flow_loses_no_question(udp, reason, retries):
-    """Other clients' refusals eject the backend, or a reload removes it, while ICMP is under way."""
+def refuse_late(udp, reason, first=(), **keys):
+    """
+    A question reaches backend 0, perhaps after those in <first>. Its refusal comes when the flow
+    has ended for <reason>. Returns the client and the question.
+    """
     udp.server(0, answer=silent)
     udp.server(1)
-    keys = {**IN_ORDER, "udp": {"answers": 1, "rest_ms": HOUR}, "timeouts": {"idle_ms": HOUR},
-            "retries": retries, "passive_health": {"failures": 1}}
+    keys = {**IN_ORDER, "back": (*first, 0, 1), "udp": {"answers": 1, "rest_ms": HOUR},
+            "timeouts": {"idle_ms": HOUR}, "passive_health": {"failures": 1}, **keys}
     udp.start(udp.rule(**keys))
     client = udp.client()
     seen = client.tell(unique(10))
@@ -345,10 +346,24 @@ def test_a_refusal_that_comes_after_the_end_of_its_flow_loses_no_question(udp, r
         udp.client().send()
     assert udp.line_of(client)["reason"] == reason
     report(udp, seen, 3, 3, seen.data, BACKEND)
-    if retries:
-        assert client.receive() == seen.data
-    client.ask()
-    assert [s.backend for s in udp.seen if s.data == seen.data] == [0, 1][:1 + bool(retries)]
+    return client, seen.data
+
+
+@pytest.mark.parametrize("reason, keys", [
+    ("backend_down", {}), ("drained", {"rate_limit": {"connections_per_second": 1, "burst": 1}})],
+    ids=["ejected", "removed"])
+def test_a_refusal_after_the_end_of_its_flow_loses_no_question(udp, every_error, reason, keys):
+    client, data = refuse_late(udp, reason, **keys)
+    assert client.receive() == data
+    assert [s.backend for s in udp.seen if s.data == data] == [0, 1]
+
+
+@pytest.mark.parametrize("keys", [{"retries": 0}, {"first": (2,), "retries": 1}], ids=str)
+def test_a_late_refusal_gives_no_further_try_if_none_is_left(udp, every_error, keys):
+    client, data = refuse_late(udp, "drained", **keys)
+    for _ in range(10):
+        client.ask()
+    assert [s.backend for s in udp.seen if s.data == data] == [0]
 
 
 @both_families
