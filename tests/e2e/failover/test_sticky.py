@@ -365,6 +365,7 @@ def a_drain_keeps_its_clients_until_the_deadline(s):
     s.daemon.ctl("drain", A)
     assert (visit(s).got, visit(s, OTHER).got) == ("A", "B")
     wait_until(lambda: "sticky clients" in s.daemon.lbctl("backends").stdout, 5, "it is not done")
+    s.check_log()  # a connection that closes while it is being grafted ends a moment later
     s.daemon.ctl("drain", A, "--deadline", "50ms")
     wait_until(lambda: ONE not in listed(s), 5, "the deadline")
     stays(s, "B")
