@@ -19,7 +19,7 @@
 
 #define EVENTS_MAX 256
 #define NS_PER_MS  1000000ull
-#define STAMPS     20000 /* per iteration: more than EVENTS_MAX listeners accept in one */
+#define STAMPS     20000 /* per iteration; a busy one accepts 64 clients for each event */
 
 struct lb_loop {
 	int epoll_fd;

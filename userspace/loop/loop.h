@@ -95,8 +95,8 @@ void lb_loop_stop(struct lb_loop *loop);
 uint64_t lb_loop_now_ms(const struct lb_loop *loop);
 uint64_t lb_loop_now_ns(const struct lb_loop *loop);
 /*
- * A time that tells apart what begins in one iteration: every call returns a later one. It is at
- * most 20 microseconds before lb_loop_now_ns(), and never after it.
+ * Returns a time that tells apart what begins in one iteration: each of up to 20,000 calls gets a
+ * later one. It is at most 20 microseconds before lb_loop_now_ns(), and never after it.
  */
 uint64_t lb_loop_stamp_ns(struct lb_loop *loop);
 /*
