@@ -5,6 +5,7 @@ Connections get fair shares, and no byte is lost, changed or reordered. `make li
 """
 import contextlib
 import os
+import signal
 import time
 
 import pytest
@@ -42,6 +43,15 @@ def assert_rate(got, rate, watch):
     assert got >= rate * (watch.seconds - watch.stalled) * (1 - OFF), told
 
 
+def assert_fair(got, least, rate, watch):
+    """
+    No flow has got less than the part <least> of another's bytes. The budget that builds up while
+    the machine stalls is left out: it goes to the flows of the worker that runs first.
+    """
+    above = sum(max(0, count - min(got) / least) for count in got)
+    assert min(got) > 0 and above <= rate * watch.stalled, f"{watch.stalled} s, {sorted(got)}"
+
+
 def assert_bulk_rate(t, direction, rate, **more):
     with Stopwatch() as watch:
         got = t.bulk(direction, 3, **more)
@@ -51,9 +61,9 @@ def assert_bulk_rate(t, direction, rate, **more):
 class Limited:
     """A daemon whose only rule has a bandwidth limit."""
 
-    def __init__(self, make, carrier, limit, family=4, backends=1, **keys):
+    def __init__(self, make, carrier, limit, family=4, backends=1, workers=2, **keys):
         self.family = family
-        self.daemon = make({"workers": 2, "rules": [
+        self.daemon = make({"workers": workers, "rules": [
             rule("r", endpoint(LB_ADDR[family], LISTEN),
                  [endpoint(BACKEND_ADDR[family], BACK + i) for i in range(backends)],
                  acceleration=carrier, bandwidth_limit={"enabled": True, **limit},
@@ -132,10 +142,35 @@ def test_a_limit_holds_within_five_percent_with_fair_shares(limited, carrier, si
         assert_rate(sum(map(sum, parts)), rate, watch)
         # The speed of a flow of messages also depends on how soon its answers come. On a busy
         # machine that differs, and other flows use the rest.
-        assert traffic.fairness(parts[1]) >= (0.8 if kind == "bulk" else 0.4), sorted(parts[1])
+        assert_fair(parts[1], 0.8 if kind == "bulk" else 0.4, rate, watch)
         # The metrics count waits in the limited direction only.
         assert site.waits(direction) > 0
         assert site.waits({UP: DOWN, DOWN: UP}[direction]) == 0
+
+
+@measures
+def test_waiting_connections_share_the_burst_after_a_pause_of_the_daemon(limited, carrier):
+    """A CPU quota or a hypervisor makes such pauses."""
+    rate, count = 10 * MB, 10
+    site = limited(carrier, {"client": {"download_per_sec": rate}}, workers=1)
+    leads = []
+    with site.traffic(count) as t:
+        site.settle(count)
+        t.bulk(DOWN, 0.5)
+
+        def pause():
+            site.daemon.process.signal(signal.SIGSTOP)
+            t.bulk(DOWN, 0.12)
+            with Stopwatch() as watch:
+                site.daemon.process.signal(signal.SIGCONT)
+                got = t.bulk(DOWN, 0.15)
+            if not watch.stalled:
+                leads.append(max(got) - min(got))
+            return len(leads) == 8
+        wait_until(pause, 30, "eight pauses are measured while the machine does not stall")
+    # The burst is 0.05 s of the rate, and a turn 0.01 s. Now and then a flow gets two more turns,
+    # because its sockets had events when the pause began.
+    assert sum(lead < 0.02 * rate for lead in leads) >= 3, leads
 
 
 @measures

@@ -179,7 +179,7 @@ void lb_pump_release(struct lb_pair *p, unsigned int d)
 enum lb_pumped lb_pump(struct lb_pair *p, unsigned int d, unsigned int rounds, lb_pump_read_fn read)
 {
 	struct lb_direction *dir = &p->dir[d];
-	const uint64_t most = dir->bytes + lb_carrier_share(p);
+	const uint64_t before = dir->bytes, most = before + lb_carrier_share(p);
 	enum lb_pumped pumped = LB_PUMP_MOVED;
 
 	while (rounds-- && pumped == LB_PUMP_MOVED && dir->bytes < most) {
@@ -201,11 +201,8 @@ enum lb_pumped lb_pump(struct lb_pair *p, unsigned int d, unsigned int rounds, l
 			lb_throttle_charge(p, d, got);
 			pumped = pump_pass_on(p, d, got);
 		}
-		/*
-		 * Small portions mean that other flows wait for the same bandwidth: move one per
-		 * iteration.
-		 */
-		if (pumped == LB_PUMP_MOVED && p->leg[d].readable && lb_throttle_is_short(p, d))
+		if (pumped == LB_PUMP_MOVED && p->leg[d].readable &&
+		    lb_throttle_yields(p, d, dir->bytes - before))
 			break;
 	}
 	/* A flow that cannot move bytes now gives up its position in the queue for bandwidth. */

@@ -18,7 +18,8 @@
 /* The kernel gives no larger window by itself, so a limit above this would hold nothing back. */
 #define WINDOW_MAX  (3u * 1024u * 1024u)
 #define WINDOW_FREE (1 << 30)
-#define TURN_SHORT  (64u * 1024u)
+/* A limited flow yields after this many bytes, or after its turn if that is shorter. */
+#define PORTION_BYTES (64u * 1024u)
 
 uint32_t lb_throttle_window(const struct lb_pair *p, unsigned int i)
 {
@@ -97,11 +98,12 @@ size_t lb_throttle_allowance_for(struct lb_pair *p, unsigned int d, uint32_t wai
 	return lb_budget_wait_ns(b, now) ? 0 : lb_budget_reserve(b, waiting, now);
 }
 
-bool lb_throttle_is_short(const struct lb_pair *p, unsigned int d)
+bool lb_throttle_yields(const struct lb_pair *p, unsigned int d, uint64_t bytes)
 {
 	const struct lb_budget *b = p->dir[d].budget;
 
-	return b && lb_budget_turn(b, throttle_now_ns(b)) < TURN_SHORT;
+	return lb_budget_rate(b) &&
+	       (bytes >= PORTION_BYTES || lb_budget_turn(b, throttle_now_ns(b)) < PORTION_BYTES);
 }
 
 void lb_throttle_charge(struct lb_pair *p, unsigned int d, size_t bytes)

@@ -126,9 +126,23 @@ static void without_a_limit_nothing_is_asked(void **state)
 
 	pair.dir[0].budget = NULL;
 	assert_int_equal(lb_throttle_allowance(&pair, 0, &peeked), SIZE_MAX);
-	assert_false(lb_throttle_is_short(&pair, 0));
+	assert_false(lb_throttle_yields(&pair, 0, UINT32_MAX));
 	lb_throttle_charge(&pair, 0, 1000);
 	assert_int_equal(lb_throttle_wait_ms(&pair), 0);
+}
+
+static void only_a_limited_direction_yields(void **state)
+{
+	lb_bucket_init(&client, 0);
+	lb_bucket_init(&backend, 0);
+	assert_false(lb_throttle_yields(&pair, 0, UINT32_MAX));
+	lb_bucket_init(&client, 1000);
+	assert_true(lb_throttle_yields(&pair, 0, 1));
+	/* A full bucket with long turns. */
+	lb_bucket_init(&client, 100000000);
+	budget.last = 65536;
+	assert_false(lb_throttle_yields(&pair, 0, 65535));
+	assert_true(lb_throttle_yields(&pair, 0, 65536));
 }
 
 static size_t late_allowance;
@@ -167,6 +181,7 @@ int main(void)
 		TEST(without_bytes_no_position_is_taken),
 		TEST(an_end_is_seen_without_budget),
 		TEST(without_a_limit_nothing_is_asked),
+		TEST(only_a_limited_direction_yields),
 		TEST(a_stalled_worker_lets_bytes_below_the_limit_pass),
 	};
 

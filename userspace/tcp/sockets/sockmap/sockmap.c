@@ -435,6 +435,7 @@ static enum carried sockmap_source_end(struct lb_pair *p, unsigned int d)
 static enum carried sockmap_carry(struct lb_pair *p, unsigned int d)
 {
 	struct lb_direction *dir = &p->dir[d];
+	const uint64_t before = dir->sockmap.read_bytes;
 	enum carried carried = RESTS;
 
 	for (int round = 0; round < ROUNDS; round++) {
@@ -466,11 +467,8 @@ static enum carried sockmap_carry(struct lb_pair *p, unsigned int d)
 		carried = sockmap_write_fresh(p, d, (size_t)n);
 		if (carried != RESTS)
 			return carried;
-		/*
-		 * Small portions mean that other flows wait for the same bandwidth: move one per
-		 * iteration.
-		 */
-		if (lb_throttle_is_short(p, d) && lb_sockmap_unread(p, d))
+		if (lb_throttle_yields(p, d, dir->sockmap.read_bytes - before) &&
+		    lb_sockmap_unread(p, d))
 			return AGAIN;
 	}
 	return AGAIN;
