@@ -11,20 +11,25 @@ TICK = 0.01
 STALL = 0.04  # a sleep of one TICK that takes longer than this
 
 
-def covered(spans):
-    """The length of the union of <spans>, each a (begin, end)."""
-    total, reached = 0, float("-inf")
+def joined(spans):
+    """The union of <spans>, each a (begin, end), as spans that do not overlap."""
+    union = []
     for begin, end in sorted(spans):
-        total += max(0, end - max(begin, reached))
-        reached = max(reached, end)
-    return total
+        if union and begin <= union[-1][1]:
+            union[-1] = union[-1][0], max(union[-1][1], end)
+        elif begin < end:
+            union.append((begin, end))
+    return union
 
 
 class Stopwatch:
-    """A context manager. Afterwards it has <seconds>, and the <stalled> ones among them."""
+    """
+    A context manager. Afterwards it has <seconds>, the <stalled> ones among them, and the number of
+    <stalls>.
+    """
 
     def __init__(self):
-        self.seconds = self.stalled = self._begin = 0
+        self.seconds = self.stalled = self.stalls = self._begin = 0
         self._stalls, self._over = [], threading.Event()
         self._watchers = [threading.Thread(target=self._watch, args=(cpu,))
                           for cpu in os.sched_getaffinity(0)]
@@ -51,4 +56,5 @@ class Stopwatch:
         for watcher in self._watchers:
             watcher.join()
         self.seconds = end - self._begin
-        self.stalled = covered((begin, min(until, end)) for begin, until in self._stalls)
+        spans = joined((begin, min(until, end)) for begin, until in self._stalls)
+        self.stalled, self.stalls = sum(until - begin for begin, until in spans), len(spans)

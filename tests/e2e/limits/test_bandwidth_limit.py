@@ -25,7 +25,8 @@ MB = 1000000
 WORD = {UP: "upload_per_sec", DOWN: "download_per_sec"}
 # The tolerance: bytes in the kernel's buffers before a reader, and in one event-loop iteration.
 OFF = 0.05
-# A bucket holds 50 ms, and with busy CPUs a flow on sockmap may run 2 MiB ahead (docs/limits.md).
+BURST = 0.05  # a full bucket holds the bytes of so many seconds
+# With busy CPUs a flow on sockmap may run 2 MiB ahead (docs/limits.md).
 measures = pytest.mark.alone(reason="measures a bandwidth")
 mainly_sockmap = pytest.mark.parametrize(
     "carrier", [pytest.param("relay", marks=pytest.mark.long), "sockmap"])
@@ -35,21 +36,21 @@ def endpoint(addr, port):
     return f"[{addr}]:{port}" if ":" in addr else f"{addr}:{port}"
 
 
-def assert_rate(got, rate, watch):
+def assert_rate(got, rate, watch, lost=OFF):
     """<got> bytes have arrived at <rate>. What a stalled machine has missed is not made up for."""
     told = got, rate, watch.seconds, watch.stalled
     assert watch.stalled < watch.seconds / 2, told
     assert got <= rate * watch.seconds * (1 + OFF), told
-    assert got >= rate * (watch.seconds - watch.stalled) * (1 - OFF), told
+    assert got >= rate * (watch.seconds - watch.stalled) * (1 - lost), told
 
 
 def assert_fair(got, least, rate, watch):
     """
-    No flow has got less than the part <least> of another's bytes. The budget that builds up while
-    the machine stalls is left out: it goes to the flows of the worker that runs first.
+    No flow has got less than the part <least> of another's bytes. The burst after each stall of
+    the machine is left out: it goes to the flows of the worker that runs first.
     """
     above = sum(max(0, count - min(got) / least) for count in got)
-    assert min(got) > 0 and above <= rate * watch.stalled, f"{watch.stalled} s, {sorted(got)}"
+    assert min(got) > 0 and above <= watch.stalls * BURST * rate, f"{watch.stalls}, {sorted(got)}"
 
 
 def assert_bulk_rate(t, direction, rate, **more):
@@ -128,21 +129,24 @@ def test_a_limit_holds_within_five_percent_with_fair_shares(limited, carrier, si
             os.sched_setaffinity(int(thread), {max(os.sched_getaffinity(0))})
     with site.traffic(count) as t:
         site.settle(count)
-        parts = []
+
+        def send(part):
+            before = [f.got[direction] for f in t.flows]
+            if kind == "bulk":
+                t.bulk(direction, part)
+            else:
+                t.messages(40, part)
+            return [f.got[direction] - b for f, b in zip(t.flows, before)]
         # The total counts from the first byte. The shares leave out the first part, in which the
         # first connections use up the burst.
         with Stopwatch() as watch:
-            for part in (0.5, seconds - 0.5):
-                before = [f.got[direction] for f in t.flows]
-                if kind == "bulk":
-                    t.bulk(direction, part)
-                else:
-                    t.messages(40, part)
-                parts.append([f.got[direction] - b for f, b in zip(t.flows, before)])
-        assert_rate(sum(map(sum, parts)), rate, watch)
+            first = send(0.5)
+            with Stopwatch() as later:
+                shares = send(seconds - 0.5)
+        assert_rate(sum(first + shares), rate, watch)
         # The speed of a flow of messages also depends on how soon its answers come. On a busy
         # machine that differs, and other flows use the rest.
-        assert_fair(parts[1], 0.8 if kind == "bulk" else 0.4, rate, watch)
+        assert_fair(shares, 0.8 if kind == "bulk" else 0.4, rate, later)
         # The metrics count waits in the limited direction only.
         assert site.waits(direction) > 0
         assert site.waits({UP: DOWN, DOWN: UP}[direction]) == 0
@@ -164,12 +168,13 @@ def test_waiting_connections_share_the_burst_after_a_pause_of_the_daemon(limited
             with Stopwatch() as watch:
                 site.daemon.process.signal(signal.SIGCONT)
                 got = t.bulk(DOWN, 0.15)
-            if not watch.stalled:
+            if not watch.stalls:
+                assert min(got) > 0 and sum(got) >= rate * 0.1, got
                 leads.append(max(got) - min(got))
             return len(leads) == 8
         wait_until(pause, 30, "eight pauses are measured while the machine does not stall")
-    # The burst is 0.05 s of the rate, and a turn 0.01 s. Now and then a flow gets two more turns,
-    # because its sockets had events when the pause began.
+    # The burst is five turns of 0.01 s. A flow whose sockets had events when the pause began gets
+    # a turn for each of them, so not every lead is below two turns.
     assert sum(lead < 0.02 * rate for lead in leads) >= 3, leads
 
 
@@ -266,13 +271,13 @@ def test_a_limited_sender_finds_its_window_closed(limited, carrier):
 @mainly_sockmap
 def test_reconnecting_does_not_raise_the_limit(limited, carrier):
     site, seconds = limited(carrier, {"client": {"upload_per_sec": 100000}}), 3
-    end, got = time.monotonic() + seconds, 0
-    while (left := end - time.monotonic()) > 0:
-        with site.traffic(1) as t:
-            got += sum(t.bulk(UP, min(0.2, left)))
+    with Stopwatch() as watch:
+        end, got = time.monotonic() + seconds, 0
+        while (left := end - time.monotonic()) > 0:
+            with site.traffic(1) as t:
+                got += sum(t.bulk(UP, min(0.2, left)))
     # Bytes that the daemon holds when a flow is cut were counted, but do not arrive.
-    assert got <= 100000 * seconds * (1 + OFF), got
-    assert got >= 100000 * seconds * 0.7, got
+    assert_rate(got, 100000, watch, lost=0.3)
 
 
 def test_a_rule_with_a_bandwidth_limit_is_not_grafted(limited, folder):
@@ -332,8 +337,8 @@ def test_limits_hold_for_tls(net, daemon, tmp_path):
                 while len(got) < len(data):
                     got += c.recv(65536)
         assert got == data
-        # The burst, 0.05 s of the rate, arrives at once.
-        assert_rate(len(data) - 0.05 * MB, MB, watch)
+        # The burst arrives at once.
+        assert_rate(len(data) - BURST * MB, MB, watch)
         flow, = d.wait_flows(1)
         assert flow["why"] == "tls" and int(flow["down"]) == len(data), flow
         d.stop()

@@ -29,9 +29,9 @@ size_t lb_throttle_allowance(struct lb_pair *p, unsigned int d, ssize_t *peeked)
 /* Like lb_throttle_allowance(), when <waiting> bytes (at least one) are known to be readable. */
 size_t lb_throttle_allowance_for(struct lb_pair *p, unsigned int d, uint32_t waiting);
 /*
- * True when a limited direction that has just moved <bytes> must wait for the next event-loop
- * iteration. Other flows may wait for the same budget, even if much of it is left: after a pause of
- * the worker, the first flow would take the whole burst.
+ * True when a limited direction that has moved <bytes> in this callback must return to the event
+ * loop. Other flows may wait for the same budget, even if much of it is left: after a pause of the
+ * worker, the first flow would take the whole burst.
  */
 bool lb_throttle_yields(const struct lb_pair *p, unsigned int d, uint64_t bytes);
 /* Charges <bytes> that were read to the budget of direction <d>. */
