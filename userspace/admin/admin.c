@@ -46,6 +46,7 @@ struct lb_admin_client {
 	enum state state;
 	struct lb_admin_job *job; /* set in state BUSY */
 	uint64_t since_ms;        /* start of the state */
+	bool changes;             /* its latest request is no mere question */
 	bool ended;               /* nothing more is read from the client */
 	char line[LB_ADMIN_LINE_MAX + 2];
 	size_t line_len;
@@ -65,6 +66,7 @@ struct lb_admin {
 	uint32_t clients_count;
 	size_t replies;     /* bytes of all replies that wait for their clients */
 	uint32_t answering; /* atomic: number of clients that are not in state READS */
+	uint32_t changing;  /* atomic: how many of them have <changes> */
 	struct lb_thread thread;
 	bool lingers;              /* after a takeover: see lb_admin_prepare_to_leave() */
 	uint64_t left;             /* how often a job has left for another thread */
@@ -88,8 +90,11 @@ static void admin_drop_reply(struct lb_admin_client *c)
 
 static void admin_count_answering(const struct lb_admin_client *c, bool answers)
 {
-	__atomic_fetch_add(&c->admin->answering, (uint32_t)answers - (c->state != READS),
-			   __ATOMIC_RELAXED);
+	uint32_t more = (uint32_t)answers - (c->state != READS);
+
+	__atomic_fetch_add(&c->admin->answering, more, __ATOMIC_RELAXED);
+	if (c->changes)
+		__atomic_fetch_add(&c->admin->changing, more, __ATOMIC_RELAXED);
 }
 
 static void admin_close_client(struct lb_admin_client *c)
@@ -285,6 +290,7 @@ static void admin_answer_line(struct lb_admin_client *c, const char *line, size_
 	struct lb_admin *a = c->admin;
 	struct lb_admin_job *job = calloc(1, sizeof(*job));
 	char why[LB_ADMIN_WHY_MAX];
+	int err;
 
 	if (!job) {
 		admin_close_client(c);
@@ -298,8 +304,10 @@ static void admin_answer_line(struct lb_admin_client *c, const char *line, size_
 	lb_timer_init(&job->timer, admin_on_waited);
 	c->job = job;
 	lb_list_append(&a->jobs, &job->node);
+	err = lb_admin_request_parse(&job->request, line, len, why);
+	c->changes = !err && lb_admin_request_changes(&job->request);
 	admin_enter(c, BUSY);
-	if (lb_admin_request_parse(&job->request, line, len, why))
+	if (err)
 		lb_admin_job_refuse(job, why);
 	else
 		lb_admin_answer(job);
@@ -565,6 +573,11 @@ bool lb_admin_is_shared(const struct lb_admin *a)
 bool lb_admin_is_answering(const struct lb_admin *a)
 {
 	return __atomic_load_n(&a->answering, __ATOMIC_RELAXED);
+}
+
+bool lb_admin_is_changing(const struct lb_admin *a)
+{
+	return __atomic_load_n(&a->changing, __ATOMIC_RELAXED);
 }
 
 static int admin_open_own(struct lb_admin *a)

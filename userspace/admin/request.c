@@ -28,10 +28,11 @@
 static const struct {
 	const char *word;
 	unsigned int needed, options; /* sets of words */
+	enum lb_command_rights rights;
 } verbs[] = {
 #define LB_COMMAND(symbol, name, rights, needs, options, answer, show, help) \
-	{#name, needs, options},
-#define LB_REQUEST(symbol, name, answer) {#name, 0, 0},
+	{#name, needs, options, LB_COMMAND_##rights},
+#define LB_REQUEST(symbol, name, answer) {#name, 0, 0, LB_COMMAND_READ},
 #include "admin/commands.def"
 };
 
@@ -468,4 +469,9 @@ int lb_admin_request_parse(struct lb_admin_request *r, const char *line, size_t 
 	if (!err)
 		err = request_find_verb(found[0], &r->verb, why);
 	return err ? err : request_read_words(r, found + 1, count - 1, why);
+}
+
+bool lb_admin_request_changes(const struct lb_admin_request *r)
+{
+	return verbs[r->verb].rights == LB_COMMAND_CHANGE;
 }

@@ -23,7 +23,7 @@
 
 /* Interval at which a drain checks whether all flows have ended. */
 #define DRAIN_STEP_MS 50
-/* How long an old daemon stays after its last flow while lbctl waits for an answer. */
+/* How long a daemon stays after its last flow while lbctl waits for an answer. */
 #define ANSWERS_MS 2000
 /* How much longer than its own drain a stop waits for former daemons. */
 #define FORMER_MS 5000
@@ -81,6 +81,16 @@ static bool ending_stands_by(const struct lb_run *r)
 	return r->service->rendezvous && !r->told;
 }
 
+/*
+ * `lbctl upgrade` may wait for its answer, or the command that has cut the last flow. Questions do
+ * not hold up a stop: `lbctl top` asks all the time, and the next daemon may be waiting.
+ */
+static bool ending_owes_answer(const struct lb_service *s)
+{
+	return s->admin &&
+	       (s->left_ms ? lb_admin_is_answering(s->admin) : lb_admin_is_changing(s->admin));
+}
+
 /* Whether a daemon that has had no work since <idle_ms> must not end yet. */
 static bool ending_is_needed(const struct lb_run *r, uint64_t idle_ms)
 {
@@ -91,12 +101,10 @@ static bool ending_is_needed(const struct lb_run *r, uint64_t idle_ms)
 	/* Flows of the previous daemon reach the next one only through this one. */
 	if (r->before && lb_clock_ms() - r->came_ms < LB_RUN_TELL_MS)
 		return true;
-	/* `lbctl upgrade` may wait for its answer, or the command that has cut the last flow. */
-	if (s->left_ms)
-		return s->admin && lb_admin_is_answering(s->admin) &&
-		       lb_clock_ms() - idle_ms <= ANSWERS_MS;
+	if (ending_owes_answer(s) && lb_clock_ms() - idle_ms <= ANSWERS_MS)
+		return true;
 	/* The service manager takes the end of its main process for that of the whole service. */
-	return lb_notify_is_heard() && lb_instance_has_former(s->instance) &&
+	return !s->left_ms && lb_notify_is_heard() && lb_instance_has_former(s->instance) &&
 	       lb_clock_ms() < lb_stop_deadline(s) + FORMER_MS;
 }
 

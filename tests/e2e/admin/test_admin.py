@@ -16,6 +16,7 @@ import pytest
 
 from lbtest import lane as lanes, machine, peer, udp
 from lbtest.daemon import ACCEPTED, PROGRAM, rule
+from lbtest.faults import Faults
 from lbtest.net import BACKEND, CLIENT
 from lbtest.process import PATIENCE, SAN, run, wait_until
 from lbtest.talk import Talk
@@ -463,6 +464,19 @@ def test_a_stop_does_not_wait_for_a_request(daemon):
     assert time.monotonic() - begin < 8, "the request takes 10 s"
     assert is_dropped(s)
     s.close()
+
+
+def test_a_stop_answers_the_command_that_cuts_its_last_flow(net, folder, daemon):
+    faults = Faults(folder)
+    faults.slow_down("admin")
+    d = daemon(one_rule(**RELAY, timeouts={"drain_ms": 60000}), wrap=faults.wrap).start()
+    # A client that waits for its answer holds the stop up.
+    with Talk(net, LISTEN, BACK, says=b"?") as talk:
+        assert talk.server.recv(1) == b"?"
+        d.process.signal(signal.SIGTERM)
+        wait_until(lambda: d.count_log("draining: 1 flow"), 5, "the stop has begun")
+        assert d.ctl("kill", "--rule", "r")["killed"] == 1
+    d.wait_stopped()
 
 
 # --- many flows ---------------------------------------------------------------------------------

@@ -49,6 +49,10 @@ class Faults:
         """The kernel seems to refuse the BPF program <program>. Call this before the start."""
         self.wrap.insert(1, f"LB_REFUSED_PROGRAM={program}")
 
+    def slow_down(self, thread):
+        """The thread with this name always wakes up 0.15 s late. Call this before the start."""
+        self.wrap.insert(1, f"LB_SLOW_THREAD={thread}")
+
     def _write_call(self, call):
         struct.pack_into("i", self.memory, 0, call)
 

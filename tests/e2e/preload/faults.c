@@ -8,6 +8,8 @@
  * If $LB_REFUSED_PROGRAM names a BPF program, the kernel seems to refuse it each time, as its
  * verifier does with programs that are too large.
  *
+ * If $LB_SLOW_THREAD names a thread, it wakes up late from each epoll_wait(2).
+ *
  * CALL_LINGER does not fail. The thread waits in it until the test lets it go on.
  */
 #include <dlfcn.h>
@@ -21,11 +23,14 @@
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/mman.h>
+#include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
 #include <linux/bpf.h>
+
+#define SLOW_US 150000
 
 enum call {
 	CALL_NONE,
@@ -48,10 +53,11 @@ struct control {
 };
 
 static struct control *control;
-static const char *refused;
+static const char *refused, *slow;
 static __typeof__(accept4) *real_accept4;
 static __typeof__(connect) *real_connect;
 static __typeof__(epoll_ctl) *real_epoll_ctl;
+static __typeof__(epoll_wait) *real_epoll_wait;
 static __typeof__(sendto) *real_sendto;
 static __typeof__(setsockopt) *real_setsockopt;
 static __typeof__(syscall) *real_syscall;
@@ -61,11 +67,13 @@ __attribute__((constructor)) static void open_control(void)
 	real_accept4 = (__typeof__(accept4) *)dlsym(RTLD_NEXT, "accept4");
 	real_connect = (__typeof__(connect) *)dlsym(RTLD_NEXT, "connect");
 	real_epoll_ctl = (__typeof__(epoll_ctl) *)dlsym(RTLD_NEXT, "epoll_ctl");
+	real_epoll_wait = (__typeof__(epoll_wait) *)dlsym(RTLD_NEXT, "epoll_wait");
 	real_sendto = (__typeof__(sendto) *)dlsym(RTLD_NEXT, "sendto");
 	real_setsockopt = (__typeof__(setsockopt) *)dlsym(RTLD_NEXT, "setsockopt");
 	real_syscall = (__typeof__(syscall) *)dlsym(RTLD_NEXT, "syscall");
 
 	refused = getenv("LB_REFUSED_PROGRAM");
+	slow = getenv("LB_SLOW_THREAD");
 
 	const char *path = getenv("LB_FAULTS_FILE");
 	int fd = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
@@ -104,6 +112,16 @@ int connect(int fd, const struct sockaddr *addr, socklen_t len)
 int epoll_ctl(int epfd, int op, int fd, struct epoll_event *event)
 {
 	return fails(CALL_EPOLL_CTL) ? -1 : real_epoll_ctl(epfd, op, fd, event);
+}
+
+int epoll_wait(int epfd, struct epoll_event *events, int most, int ms)
+{
+	int count = real_epoll_wait(epfd, events, most, ms);
+	char name[16];
+
+	if (count > 0 && slow && !prctl(PR_GET_NAME, name) && !strcmp(name, slow))
+		usleep(SLOW_US);
+	return count;
 }
 
 ssize_t sendto(int fd, const void *data, size_t size, int flags, const struct sockaddr *to,
