@@ -46,7 +46,7 @@ struct lb_admin_client {
 	enum state state;
 	struct lb_admin_job *job; /* set in state BUSY */
 	uint64_t since_ms;        /* start of the state */
-	bool changes;             /* its latest request is no mere question */
+	bool changes;             /* lb_admin_request_changes() of its latest request */
 	bool ended;               /* nothing more is read from the client */
 	char line[LB_ADMIN_LINE_MAX + 2];
 	size_t line_len;

@@ -54,7 +54,7 @@ void lb_admin_stay(struct lb_admin *a);
 void lb_admin_leave(struct lb_admin *a);
 /* True while a client waits for an answer, or has not read all of it. Any thread. */
 bool lb_admin_is_answering(const struct lb_admin *a);
-/* The same for commands that change something. */
+/* The same for commands that change something in this daemon. */
 bool lb_admin_is_changing(const struct lb_admin *a);
 /* Call it before workers and health checks are stopped. *a may be NULL. */
 void lb_admin_close(struct lb_admin **a);

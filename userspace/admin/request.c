@@ -473,5 +473,6 @@ int lb_admin_request_parse(struct lb_admin_request *r, const char *line, size_t 
 
 bool lb_admin_request_changes(const struct lb_admin_request *r)
 {
-	return verbs[r->verb].rights == LB_COMMAND_CHANGE;
+	return verbs[r->verb].rights == LB_COMMAND_CHANGE && !r->dry_run &&
+	       r->verb != LB_ADMIN_UPGRADE;
 }

@@ -101,7 +101,7 @@ const char *lb_admin_state_word(enum lb_admin_state state);
  */
 int lb_admin_request_parse(struct lb_admin_request *r, const char *line, size_t len,
 			   char why[LB_ADMIN_WHY_MAX]);
-/* Whether the command of <r> can change something. */
+/* Whether <r> changes something in this daemon. `upgrade` does not: it starts another one. */
 bool lb_admin_request_changes(const struct lb_admin_request *r);
 
 #endif

@@ -82,8 +82,8 @@ static bool ending_stands_by(const struct lb_run *r)
 }
 
 /*
- * `lbctl upgrade` may wait for its answer, or the command that has cut the last flow. Questions do
- * not hold up a stop: `lbctl top` asks all the time, and the next daemon may be waiting.
+ * `lbctl upgrade` may wait for its answer, or the command that has cut the last flow. A stop waits
+ * only for the latter: `lbctl top` asks all the time, and a takeover would undo the stop.
  */
 static bool ending_owes_answer(const struct lb_service *s)
 {

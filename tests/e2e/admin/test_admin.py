@@ -477,6 +477,7 @@ def test_a_stop_answers_the_command_that_cuts_its_last_flow(net, folder, daemon)
         wait_until(lambda: d.count_log("draining: 1 flow"), 5, "the stop has begun")
         assert d.ctl("kill", "--rule", "r")["killed"] == 1
     d.wait_stopped()
+    d.check_gone()
 
 
 # --- many flows ---------------------------------------------------------------------------------

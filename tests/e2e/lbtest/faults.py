@@ -50,7 +50,7 @@ class Faults:
         self.wrap.insert(1, f"LB_REFUSED_PROGRAM={program}")
 
     def slow_down(self, thread):
-        """The thread with this name always wakes up 0.15 s late. Call this before the start."""
+        """The thread with this name gets its events 0.15 s late. Call this before the start."""
         self.wrap.insert(1, f"LB_SLOW_THREAD={thread}")
 
     def _write_call(self, call):

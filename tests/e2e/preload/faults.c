@@ -8,7 +8,7 @@
  * If $LB_REFUSED_PROGRAM names a BPF program, the kernel seems to refuse it each time, as its
  * verifier does with programs that are too large.
  *
- * If $LB_SLOW_THREAD names a thread, it wakes up late from each epoll_wait(2).
+ * If $LB_SLOW_THREAD names a thread, epoll_wait(2) gives it its events late.
  *
  * CALL_LINGER does not fail. The thread waits in it until the test lets it go on.
  */

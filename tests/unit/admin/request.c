@@ -278,6 +278,22 @@ static void a_line_may_be_as_long_as_said_and_no_longer(void **state)
 	assert_int_equal(lb_admin_request_parse(&r, "status\0x", 8, why), -EINVAL);
 }
 
+static bool changes(const char *line)
+{
+	parses(line);
+	return lb_admin_request_changes(&r);
+}
+
+static void questions_dry_runs_and_upgrades_change_nothing(void **state)
+{
+	assert_true(changes("kill rule=r"));
+	assert_true(changes("reload"));
+	assert_false(changes("reload dry_run=yes"));
+	assert_false(changes("flows over_ms=1000"));
+	assert_false(changes("overview"));
+	assert_false(changes("upgrade"));
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -292,6 +308,7 @@ int main(void)
 		cmocka_unit_test(quotes_hold_a_word_together),
 		cmocka_unit_test(anything_else_is_refused_with_a_sentence),
 		cmocka_unit_test(a_line_may_be_as_long_as_said_and_no_longer),
+		cmocka_unit_test(questions_dry_runs_and_upgrades_change_nothing),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
