@@ -274,11 +274,17 @@ class Site:
         self.wait_ends(reason, before + 1)
         assert not client.has_mail() and data not in [s.data for s in self.seen]
 
-    def check_closed(self, client):
-        """Waits until the host has no socket for <client>'s datagrams. Its flow may drain first."""
+    def check_closed(self, client=None):
+        """
+        Waits until the host has no socket for <client>'s datagrams. Its flow may drain first.
+        Without <client>, each datagram comes from a new one, which has no flow.
+        """
         before = counter(self.net, LB, "NoPorts")
-        wait_until(lambda: client.send() and counter(self.net, LB, "NoPorts") > before, WAIT,
-                   "the port is closed", every=0.05)
+
+        def is_refused():
+            (client or self.client()).send()
+            return counter(self.net, LB, "NoPorts") > before
+        wait_until(is_refused, WAIT, "the port is closed", every=0.05)
 
     def line_of(self, client):
         """Waits for the first line of the access log that has <client>'s port."""

@@ -112,7 +112,8 @@ def test_the_last_question_of_a_stop_is_answered_and_the_next_is_refused(udp):
         question = asker.tell()
         talk.finish()
     wait_until(lambda: not d.admin_socket.exists(), WAIT, "the drain is over")
-    udp.check_closed(udp.client())
+    # The listeners refuse a moment later. A client that comes before that keeps its flow.
+    udp.check_closed()
     slow.socket.sendto(b"answer", question.peer)
     assert asker.receive() == b"answer"
     d.wait_stopped(cut=0)
