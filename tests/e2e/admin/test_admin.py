@@ -472,7 +472,7 @@ def test_a_stop_answers_the_command_that_cuts_its_last_flow(net, folder, daemon)
     d = daemon(one_rule(**RELAY, timeouts={"drain_ms": 60000}), wrap=faults.wrap).start()
     # A client that waits for its answer holds the stop up.
     with Talk(net, LISTEN, BACK, says=b"?") as talk:
-        assert talk.server.recv(1) == b"?"
+        assert talk.ends(talk.server) == "bytes"
         d.process.signal(signal.SIGTERM)
         wait_until(lambda: d.count_log("draining: 1 flow"), 5, "the stop has begun")
         assert d.ctl("kill", "--rule", "r")["killed"] == 1
