@@ -442,10 +442,10 @@ void lb_takeover_inherit(struct lb_service *s)
 
 static void takeover_send_why(struct lb_takeover *t)
 {
-	char text[LB_TAKEOVER_TEXT_MAX] = {0};
+	char said[LB_LOG_LAST_MAX], text[LB_TAKEOVER_TEXT_MAX] = {0};
 
-	_Static_assert(LB_LOG_LAST_MAX <= LB_TAKEOVER_TEXT_MAX, "it fits");
-	lb_log_last_error(text);
+	lb_log_last_error(said);
+	memcpy(text, said, strnlen(said, sizeof(text) - 1));
 	(void)lb_takeover_send(t->fd, LB_TAKEOVER_REFUSE, text, sizeof(text), NULL, 0);
 }
 

@@ -278,7 +278,8 @@ def test_add_meets_the_checks_of_the_file_and_reads_no_new_text(net, daemon, ser
     with daemon(config([blue.entry], resolve={"server": "127.0.0.1:9", "timeout_ms": 200})) as d:
         d.config.write_text("half written: [")
         for words, why in [
-                (["web", "10.81.1.2:70000"], "expected"), (["web", AT], "listen"),
+                (["web", "10.81.1.2:70000"], 'or unix:/PATH, found "10.81.1.2:70000"; the'),
+                (["web", AT], "it listens there"),
                 (["web", "/run/app.sock"], "only lb.yaml can add a unix socket"),
                 (["web", "green"], "expected an address"), (["web", "blue"], "name of a backend"),
                 (["web", green.addr, "--name", "blue"], "another backend of the rule"),
