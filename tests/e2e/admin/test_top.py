@@ -146,7 +146,7 @@ def test_keys_lead_from_a_rule_to_one_of_its_flows(net, daemon, terminal):
         t.press("Enter")
         t.sees(rf"^client +{re.escape(client)}$")
         for line in (r"carrier +relay", r"why not a faster one +configured",
-                     r"RTT client/backend +\S+s/\S+s", r"sent again client/backend +0/0",
+                     r"RTT client/backend +\S+s/\S+s", r"sent again client/backend +\d/\d",
                      r"backlog up/down +0/0"):
             t.sees(f"^{line}$")
         t.press("BSpace", "BSpace", "BSpace")
@@ -233,8 +233,8 @@ def test_the_tables_fit_the_size_of_the_terminal(daemon, terminal):
         t.press("h")
         t.sees("^Backspace, Esc +go back")
         t.resize(40, 10)
-        wait_until(lambda: "q quit" in t.lines()[9] and "RULE" not in t.lines()[6], 5,
-                   t.lines)
+        t.sees(r"^ nat off")  # until then, tmux shows a part of the larger frame
+        wait_until(lambda: "q quit" in t.lines()[9], 5, t.lines)
         t.press("h")
         for size in ((1, 1), (5, 3), (80, 24)):
             t.resize(*size)

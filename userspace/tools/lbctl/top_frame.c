@@ -435,6 +435,9 @@ int lb_top_frame_draw(struct lb_top_frame *f, struct lb_top *t, const char *trou
 		top_frame_append_flow(f, t);
 	else
 		top_frame_append_page(f, t);
+	/* The last line is for the keys or the trouble, however small the terminal is. */
+	if (f->count && f->count == height)
+		free(f->lines[--f->count].text);
 	while (!f->failed && f->count + 1 < height)
 		top_frame_append_string(f, "", LB_TOP_PLAIN);
 	top_frame_append_string(
