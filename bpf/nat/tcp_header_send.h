@@ -176,7 +176,9 @@ __noinline int nat_header_send(struct __sk_buff *skb, struct nat_scratch *r)
 		return TC_ACT_SHOT;
 	if (!s->header.sends)
 		__sync_fetch_and_add(&g->leg[0].came.both, 1);
-	s->sent_ns = bpf_ktime_get_ns();
+	/* The wait for a RESCUE counts from <sent_ns>, and must not begin anew. */
+	if (!(s->live & LB_NAT_HELD))
+		s->sent_ns = bpf_ktime_get_ns();
 	s->header.sends += s->header.sends < 0xff;
 	/* The client's data or FIN waits in the CPU's backlog, and follows the header. */
 	if (from_client && nat_header_has_content(&r->p, g, s))

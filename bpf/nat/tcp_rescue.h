@@ -5,7 +5,8 @@
  *
  * A request must not reach two backends. A reset without ACK comes from a host that has no socket
  * for the packet (tcp_v4_send_reset). Had there been one, the backend would have acknowledged the
- * first bytes at once. That ACK might be lost, so a client that has repeated bytes is reset.
+ * first bytes at once. That ACK might be lost, so the first reset is not withheld from a client
+ * that has already repeated bytes.
  *
  * A backend that has sent a SYN cookie also resets a segment that overtakes the first one. Its ACK
  * of the first one then stops the rescue, unless the daemon is quicker than that round trip.
@@ -15,9 +16,6 @@
 
 #include "graft/packet.h"
 #include "nat/debts.h"
-
-/* The daemon may be dead, so further resets pass after this time. */
-#define NAT_RESCUE_NS 1000000000ll
 
 /*
  * Counts a reset, and tells whether it may only mean that the PROXY header is lost: see
@@ -36,23 +34,22 @@ static __always_inline bool nat_may_lack_header(const struct lb_graft *g, struct
 __noinline int nat_withholds_reset(const struct packet *p)
 {
 	const __u32 open = LB_NAT_SLOT | LB_NAT_RECORD, entry = p ? p->entry : 0;
-	const struct lb_nat_config *c = nat_config_of();
 	const struct lb_graft *g = graft_of(entry);
 	struct lb_nat_side *s = nat_side_of(entry);
 	struct lb_nat_notice *n;
 	__u32 live;
 
-	if (!p || !c || !g || !s)
+	if (!p || !g || !s)
 		return false;
 	live = *(volatile __u32 *)&s->live;
 	/* The daemon is taking the client. */
 	if (live == (LB_NAT_RECORD | LB_NAT_HELD))
 		return true;
+	if (live & LB_NAT_HELD)
+		return lb_nat_awaits_rescue(g, s, bpf_ktime_get_ns());
 	if (!lb_nat_is_unanswered(g) || g->leg[0].came.payload > g->leg[0].bytes)
 		return false;
-	if (live & LB_NAT_HELD)
-		return (__s64)(bpf_ktime_get_ns() - s->sent_ns) < NAT_RESCUE_NS;
-	if (live != open || c->closed || p->f.th.ack || !g->leg[1].ifindex ||
+	if (live != open || p->f.th.ack || !g->leg[1].ifindex ||
 	    bpf_ntohl(p->f.th.seq) != g->leg[1].seq_end || nat_may_lack_header(g, s))
 		return false;
 	n = nat_notice_new(LB_NAT_NOTICE_HELD, entry);

@@ -108,6 +108,8 @@
 #define LB_NAT_REPORTED_MS 1500u
 /* Enough for a round trip between continents. */
 #define LB_NAT_FAR_MS 300u
+/* A busy or starting daemon has this time for a RESCUE. Then the backend's resets pass. */
+#define LB_NAT_RESCUE_NS 3000000000ll
 
 /* After how long the daemon's socket takes over a try that may last <timeout_ms>: see TIMEOUTS. */
 static inline __u32 lb_nat_takeover_ms(__u32 timeout_ms)
@@ -321,6 +323,14 @@ static inline bool lb_nat_is_unanswered(const struct lb_graft *g)
 
 	return LB_GRAFT_READ(g->leg[1].came.packets) == 1 &&
 	       (flags & (LB_GRAFT_GUARDED | LB_GRAFT_HEADER_PENDING)) != LB_GRAFT_GUARDED;
+}
+
+/* Whether the flow's client still waits for its RESCUE. */
+static inline bool lb_nat_awaits_rescue(const struct lb_graft *g, const struct lb_nat_side *s,
+					__u64 now_ns)
+{
+	return LB_GRAFT_READ(s->live) & LB_NAT_HELD && lb_nat_is_unanswered(g) &&
+	       (__s64)(now_ns - LB_GRAFT_READ(s->sent_ns)) < LB_NAT_RESCUE_NS;
 }
 
 _Static_assert(sizeof(struct lb_nat_listener) == 20, "no holes: it is hashed");

@@ -219,6 +219,34 @@ static void a_packet_that_becomes_a_syn_keeps_a_true_sum(void **state)
 	}
 }
 
+/* Sends <request> to a backend that has no socket for it. Returns the fate of the reset. */
+static int send_in_vain(const struct segment *request)
+{
+	struct segment out = forward(request), reset = answer_to(&out, RST, out.ack);
+
+	return send_segment(&reset).code;
+}
+
+static void a_client_waits_for_its_rescue_by_a_late_daemon_but_not_for_ever(void **state)
+{
+	for (uint32_t closed = 0; closed < 2; closed++) {
+		struct segment s = syn_of(false, 40000), out, request;
+
+		nat_begin_test(false);
+		out = forward(&s);
+		out = accept_of(&out);
+		out = forward(&out);
+		request = answer_to(&out, ACK, s.seq + 1);
+		request.payload = 10;
+		/* The path is closed between two daemons. */
+		lb_nat_config(nat)->closed = closed;
+		for (int repetitions = 0; repetitions < 3; repetitions++)
+			assert_int_equal(send_in_vain(&request), TC_ACT_SHOT);
+		age(LB_NAT_RESCUE_NS);
+		assert_int_equal(send_in_vain(&request), TC_ACT_REDIRECT);
+	}
+}
+
 static void a_forged_reset_refuses_nobody(void **state)
 {
 	struct segment s = syn_of(false, 40000), out, rst;
@@ -831,6 +859,7 @@ int main(void)
 		cmocka_unit_test(when_all_backends_refuse_so_does_the_path),
 		cmocka_unit_test(a_client_with_tries_left_goes_to_the_listener_with_its_own_syn),
 		cmocka_unit_test(a_packet_that_becomes_a_syn_keeps_a_true_sum),
+		cmocka_unit_test(a_client_waits_for_its_rescue_by_a_late_daemon_but_not_for_ever),
 		cmocka_unit_test(a_forged_reset_refuses_nobody),
 		cmocka_unit_test(old_connections_on_our_ports_are_no_failure_of_the_backend),
 		cmocka_unit_test(another_port_to_the_same_backend_is_no_further_try),

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Gives a client to a session when its backend has forgotten the handshake: see RESCUE in lb/nat.h.
- * Any worker can do so. Where it cannot, the flow stays as it is, and its client is reset when the
- * flow table takes it.
+ * Any worker can do so. Where it cannot, the client stops waiting, and gets the backend's next
+ * reset.
  */
 #include <netinet/ip.h>
 #include <netinet/ip6.h>
@@ -85,8 +85,12 @@ void lb_nat_rescue(struct lb_nat_shard *s, uint32_t entry)
 	accept_ns = g->accept_ns;
 	lb_graft_connection_of(g, LB_LEG_CLIENT, &c);
 	fd = rescue_open_socket(g, side, &c);
-	if (fd < 0)
+	if (fd < 0) {
+		/* Ends the wait: see lb_nat_awaits_rescue(). */
+		if (g->accept_ns == accept_ns)
+			__atomic_fetch_sub(&side->sent_ns, LB_NAT_RESCUE_NS, __ATOMIC_RELAXED);
 		return;
+	}
 	/* The backend may have accepted after all, or the entry may have another flow by now. */
 	if (!lb_nat_is_unanswered(g) || g->accept_ns != accept_ns ||
 	    !__atomic_compare_exchange_n(&side->live, &live, HELD & ~LB_NAT_SLOT, false,

@@ -119,7 +119,8 @@ static void source_move_counts(struct lb_nat_shard *s, uint32_t entry)
 
 /*
  * Gives the flow of <entry> to the flow table if the program has it, both peers have completed
- * their handshakes, and it is at least <age_ns> old. True when the flow table has it now.
+ * their handshakes, no rescue is coming, and it is at least <age_ns> old. True when the flow table
+ * has it now.
  */
 static bool source_give_flow(struct lb_nat_shard *s, uint32_t entry, uint64_t age_ns)
 {
@@ -134,7 +135,8 @@ static bool source_give_flow(struct lb_nat_shard *s, uint32_t entry, uint64_t ag
 		return false;
 	side = lb_nat_side(s->flows->nat, entry);
 	accept_ns = g->accept_ns;
-	if ((age_ns && nat_now_ns(s) < accept_ns + age_ns) || !source_has_flow(g, side))
+	if ((age_ns && nat_now_ns(s) < accept_ns + age_ns) || !source_has_flow(g, side) ||
+	    lb_nat_awaits_rescue(g, side, nat_now_ns(s)))
 		return false;
 	/* The limits must not miss the flow for a moment, so they count it twice for one. */
 	source_count_in(s, entry, side->backend);

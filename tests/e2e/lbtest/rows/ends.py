@@ -7,6 +7,7 @@ import functools
 import signal
 import socket
 import struct
+import threading
 import time
 
 from ..grafting import endpoint
@@ -137,25 +138,37 @@ def a_stop_while_the_clients_ack_is_under_way(s):
     assert client.echo() == "reset"
 
 
-def outlive_the_listener(s, side, returns, upgrades=False):
-    """B closes its listener while the client's ACK is under way."""
+def outlive_the_listener(s, side, returns, upgrades=False, late=False):
+    """
+    B closes its listener while the client's ACK is under way. <late>: the next daemon is held up,
+    often before it is ready, until the client has repeated its bytes.
+    """
     chain(s, CLIENT, "output", "tcp flags == ack drop")
     client = s.connect(asks=False)
     if upgrades:
         s.upgrade()
+    if late:
+        signal.pidfd_send_signal(s.successor, signal.SIGSTOP)
     s.servers["B"].close()
     if returns:
         s.serve("B", side)
     s.run("nft flush ruleset", CLIENT)
+    if late:
+        wakes = threading.Timer(0.5, signal.pidfd_send_signal, (s.successor, signal.SIGCONT))
+        wakes.start()
+        s.stack.callback(wakes.join)
     client.ask()
     assert client.got == ("B" if returns else "A")
     for _ in range(20):
         assert client.echo(50000) == "echo"
     s.close(client)
-    assert s.acceleration != "auto" or s.line_of(client)["why"] == "retry"
+    # The next daemon serves clients before it has opened the path.
+    whys = ("retry", "changing") if upgrades else ("retry",)
+    assert s.acceleration != "auto" or s.line_of(client)["why"] in whys
 
 
-def backend_goes_in_the_handshake(s, family=4, local=False, returns=False, upgrades=False, **keys):
+def backend_goes_in_the_handshake(s, family=4, local=False, returns=False, upgrades=False,
+                                  late=False, **keys):
     s.family, side = family, LB if local else BACKEND
     address = {4: "127.0.0.1", 6: "::1"}[family] if local else BACKEND_ADDR[family]
     firewall(s, loose=0)
@@ -164,7 +177,7 @@ def backend_goes_in_the_handshake(s, family=4, local=False, returns=False, upgra
             client_connection_limit=1, **keys)
     s.warm()
     s.expect("B")
-    outlive_the_listener(s, side, returns, upgrades)
+    outlive_the_listener(s, side, returns, upgrades, late)
     wait_until(lambda: not s.daemon.metric("l4lb_backend_active_connections"), 5,
                "no connection is counted")
 
@@ -173,7 +186,8 @@ for name, case in {"stops": {},
                    "restarts": {"family": 6, "returns": True, "proxy_protocol": True},
                    "on_this_host_stops": {"local": True, "proxy_protocol": True},
                    "that_sees_the_client_stops": {"source": "client"},
-                   "stops_after_an_upgrade": {"upgrades": True}}.items():
+                   "stops_after_an_upgrade": {"upgrades": True},
+                   "stops_before_a_late_daemon": {"upgrades": True, "late": True}}.items():
     row(functools.partial(backend_goes_in_the_handshake, **case),
         f"a_backend_{name}_in_the_handshake")
 
