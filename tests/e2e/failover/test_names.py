@@ -393,8 +393,7 @@ def test_a_hundred_changes_under_load_leak_nothing_and_fail_no_request(daemon, n
                       for i, n in enumerate(names)})
         time.sleep(1.1)
         if at_begin is None and changes() >= CHANGES // 4:
-            at_begin = (machine.process_fds(d.pid)["other"], machine.process_rss(d.pid),
-                        threads(d.pid))
+            at_begin = (machine.process_fds(d.pid)["other"], d.rss_without_log(), threads(d.pid))
         assert turn < 60, f"{changes()} changes\n{d.log[-2000:]}"
     for load in loads:
         load.signal(2)  # SIGINT: wrk prints its totals
@@ -405,7 +404,7 @@ def test_a_hundred_changes_under_load_leak_nothing_and_fail_no_request(daemon, n
     wait_until(lambda: machine.process_fds(d.pid)["other"] <= at_begin[0], 3, "descriptors")
     assert threads(d.pid) == at_begin[2]
     if not SAN:
-        assert machine.process_rss(d.pid) < at_begin[1] + (4 << 20)
+        assert d.rss_without_log() < at_begin[1] + (4 << 20)
     # The metrics have one row for each name, whatever addresses it had.
     rows = [labels for (name, labels), _ in d.metrics().items()
             if name == "l4lb_backend_connections_total"]

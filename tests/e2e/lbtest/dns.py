@@ -10,7 +10,7 @@ import struct
 import threading
 
 from .net import BACKEND, LB
-from .process import run, wait_until
+from .process import wait_until
 
 SERVER = "127.0.0.1"
 TTL = 1  # seconds: the daemon looks a name up again as often as it ever does
@@ -24,6 +24,7 @@ class Dnsmasq:
         self.hosts = folder / "dns-hosts"
         self.hosts.write_text("")
         self.log = folder / "dns-log"
+        self.log.touch()
         self.process = None
         self.names = {}
         self.starts = 0
@@ -31,13 +32,17 @@ class Dnsmasq:
 
     def start(self):
         self.starts += 1
+        reads = self._count_reads()
         self.process = self.net.start(LB, f"dnsmasq{self.starts}", [
             "dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--no-resolv", "--no-hosts",
             f"--addn-hosts={self.hosts}", f"--listen-address={SERVER}", "--bind-interfaces",
             f"--local-ttl={TTL}", "--user=root", "--pid-file=", "--local=/test/", "--log-queries",
             f"--log-facility={self.log}"], self.folder)
-        wait_until(lambda: ":53 " in run(*self.net.inside(LB), "ss", "-Hlun").stdout, 5,
-                   "dnsmasq listens")
+        # It has opened its sockets by then.
+        wait_until(lambda: self._count_reads() > reads, 5, "dnsmasq reads its names")
+
+    def _count_reads(self):
+        return self.log.read_text().count(f" read {self.hosts} ")
 
     def set(self, **names):
         """set(a=["10.0.0.1", ..]): a.test now has these addresses. Other names stay."""
@@ -47,7 +52,9 @@ class Dnsmasq:
         new = self.hosts.with_suffix(".new")
         new.write_text(text)
         new.rename(self.hosts)
+        reads = self._count_reads()
         self.process.signal(signal.SIGHUP)
+        wait_until(lambda: self._count_reads() > reads, 5, "dnsmasq reads its new names")
 
     def queries(self):
         return self.log.read_text().count(" query[")
