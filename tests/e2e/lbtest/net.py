@@ -6,10 +6,12 @@ removes the namespaces of one that was killed.
 """
 import contextlib
 import ctypes
+import errno
 import fcntl
 import json
 import os
 import re
+import select
 import socket
 import struct
 import threading
@@ -20,6 +22,7 @@ from .process import Process, run, wait_until
 _libc = ctypes.CDLL(None, use_errno=True)
 _CLONE_NEWNET = 0x40000000
 _SIOCSIFFLAGS, _IFF_UP = 0x8914, 1
+_TCPI_BYTES_ACKED = 120  # its offset in struct tcp_info
 _NETLINK_NETFILTER, _CT_DELETE, _NLM_F_REQUEST = 12, 0x102, 1
 
 CLIENT, LB, BACKEND = "client", "lb", "backend"
@@ -70,6 +73,31 @@ def remove_stale():
         pid = re.match(rf"{PREFIX}(\d+)", path.name).group(1)
         if not Path(f"/proc/{pid}").exists():
             run("ip", "netns", "del", path.name, check=False)
+
+
+def _connect(addr, port, seconds):
+    """
+    Like socket.create_connection(), but a reset after the handshake is always left to the first
+    read or write. That function raises it itself if its thread was slower than the reset.
+    """
+    family, *_, address = socket.getaddrinfo(addr, port, type=socket.SOCK_STREAM)[0]
+    with contextlib.ExitStack() as unless_connected:
+        sock = unless_connected.enter_context(socket.socket(family))
+        sock.setblocking(False)
+        error = sock.connect_ex(address)
+        if error == errno.EINPROGRESS:
+            done = select.poll()
+            done.register(sock, select.POLLOUT)
+            if not done.poll(seconds * 1000):
+                raise TimeoutError("timed out")
+            info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCPI_BYTES_ACKED + 8)
+            acked = any(info[_TCPI_BYTES_ACKED:])  # the SYN counts
+            error = 0 if acked else sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+        if error:
+            raise OSError(error, os.strerror(error))
+        sock.settimeout(seconds)
+        unless_connected.pop_all()
+    return sock
 
 
 class Net:
@@ -149,7 +177,7 @@ class Net:
 
     def connect(self, addr, port, seconds=5):
         """A client's connection, as a plain socket."""
-        return self.call(CLIENT, lambda: socket.create_connection((addr, port), seconds))
+        return self.call(CLIENT, _connect, addr, port, seconds)
 
     def start(self, side, name, command, folder, env=None):
         """Starts a background Process in a namespace."""
