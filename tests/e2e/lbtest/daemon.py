@@ -21,6 +21,7 @@ LBCTL = BUILD / "lbctl"
 # next).
 PIPES_KEPT = 256
 RSS_KEPT = 64 << 20
+LOG_RINGS = 8 << 20  # twice BURST_BYTES of userspace/account/access_log.c
 
 _SANITIZER = re.compile(r"ERROR: \w+Sanitizer|runtime error:")
 _STOPPED = re.compile(r"stopped after [\d.]+ s: of (\d+) flows? (\d+) ended by \w+, "
@@ -205,6 +206,10 @@ class Daemon:
                    every=0.1)
         left = self.pins()
         assert not left, f"pins left behind: {left}"
+
+    def rss_without_log(self):
+        """Resident bytes, less the part of the access log's rings that lines have used so far."""
+        return machine.process_rss(self.pid) - min(self.access_log.stat().st_size, LOG_RINGS)
 
     def check_idle(self, seconds=2):
         """After load, descriptors and memory must return to what they were after the start."""

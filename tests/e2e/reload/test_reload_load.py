@@ -95,7 +95,7 @@ def test_a_hundred_reloads_under_load(daemon, net, folder, echo):
     round_of(20)
     reload(d, good(0))
     wait_until(lambda: d.metric("l4lb_backend_addresses") == len(carriers) + 2, 20, "settled")
-    before, rss = footprint(d), machine.process_rss(d.pid)
+    before, rss = footprint(d), d.rss_without_log()
     round_of(RELOADS)
     reload(d, good(0))
     for w in load:
@@ -108,7 +108,7 @@ def test_a_hundred_reloads_under_load(daemon, net, folder, echo):
     now = footprint(d)
     assert now["threads"] == before["threads"] and now["objects"] == before["objects"]
     if not SAN:
-        assert machine.process_rss(d.pid) < rss + (4 << 20)
+        assert d.rss_without_log() < rss + (4 << 20)
     for c in carriers:
         for f in flows[c]:
             f.exchange()
