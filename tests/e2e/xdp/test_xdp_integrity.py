@@ -73,17 +73,21 @@ class Counts:
 
     def __init__(self, daemon):
         self.daemon, self.before = daemon, daemon.metrics()
-        self.now, self.mishaps = self.before, self._mishaps()
+        self.now, self.drops, self.mishaps = self.before, self._drops(), self._mishaps()
+
+    def _drops(self):
+        return sum(xdps.ring_drops(self.daemon.net, side) for side in (CLIENT, BACKEND))
 
     def _mishaps(self):
-        net, sides = self.daemon.net, (CLIENT, BACKEND)
-        peers = [xdps.tcp_counters(net, side) for side in sides]
-        return sum(xdps.ring_drops(net, side) for side in sides) + \
-            sum(peer[name] for peer in peers
-                for name in ("TCPTimeouts", "TCPZeroWindowDrop", "TCPRcvQDrop"))
+        peers = [xdps.tcp_counters(self.daemon.net, side) for side in (CLIENT, BACKEND)]
+        return sum(peer[name] for peer in peers
+                   for name in ("TCPTimeouts", "TCPZeroWindowDrop", "TCPRcvQDrop"))
+
+    def dropped_by_rings(self):
+        return self._drops() - self.drops
 
     def peers_have_missed_segments(self):
-        return self._mishaps() > self.mishaps
+        return self.dropped_by_rings() > 0 or self._mishaps() > self.mishaps
 
     def read(self):
         self.now = self.daemon.metrics()
@@ -101,6 +105,9 @@ def assert_forwarded(counts, path, test):
         return  # the test was skipped
     forwarded, told = counts.of("l4lb_xdp_packets_total"), xdps.describe(counts.daemon)
     needed = (counts.of("l4lb_carrier_bytes_total", carrier=path) - flows * FIRST_BYTES) / SEGMENT
+    # Bytes are counted by sequence numbers. A reset leaves the gaps that a full ring has torn.
+    if "reset" in test or "killing" in test:
+        needed -= counts.dropped_by_rings()
     # Losses look like frames that XDP could not send, so the daemon tries TC. A full ring or a
     # receiver without memory drops segments too, but TC does no better, and the pair must not fail.
     doubted = sum(counts.of("l4lb_xdp_passed_total", what=what) for what in ("flow", "pair"))
