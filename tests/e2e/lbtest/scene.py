@@ -256,6 +256,7 @@ class Scene:
         self.path, self.family = lanes.NAT, 4
         self.graft: str | None = lanes.GRAFT
         self.also: set[str] = set()  # further `why` that single clients of `auto` may have
+        self.instead: set[str] = set()  # and those that all of them may have in place of <path>
         self.warms = True  # before each client, another one shows that the path nat is open
         # A lease that warm() has waited for outlasts the row, however long the test is held up. A
         # row about the end of a lease sets LEASE.
@@ -428,8 +429,8 @@ class Scene:
         # Any connection may be the one that earns a lease, or that comes before the next ports
         # are claimed. And the daemon grafts older ones.
         others = {"lease", "conntrack", "none"} if self.path == lanes.NAT else {"none"}
-        assert taken.keys() <= {self.path} | others | self.also, told
-        assert taken[self.path], told
+        assert taken.keys() <= {self.path} | self.instead | others | self.also, told
+        assert taken.keys() & {self.path, *self.instead}, told
 
     def close(self, client: Client, reset: bool = False) -> None:
         """Ends a connection. The backend must see that end, after all of the client's bytes."""

@@ -192,7 +192,7 @@ def zones_and_marks_of_other_packets_cost_nothing(s):
 # --- the host treats SYNs of the path nat differently ---------------------------------------------
 
 
-def miss_row(name, change, family=4, address=None, tool="iptables"):
+def miss_row(name, change, family=4, address=None, tool="iptables", instead=()):
     """A row in which the host changes while the path is open, and sockets notice nothing."""
     def play(s):
         s.family = family
@@ -205,6 +205,7 @@ def miss_row(name, change, family=4, address=None, tool="iptables"):
             change(s)
         s.settle()
         s.path, s.graft, s.warms, s.also = "conntrack", None, False, {"lease"}
+        s.instead = set(instead)
         s.expect("A " * 6, syns=range(6, 12))
         assert_no_client_waited(s)
     row(play, name)
@@ -245,7 +246,9 @@ miss_row("published_port_of_a_container", publish)
 miss_row("tproxy_to_another_server", intercept)
 miss_row("input_admits_only_sockets", admit_only_sockets)
 miss_row("output_drops_the_answers", answer_only_sockets)
-miss_row("backend_sends_syn_cookies", "sysctl -qw net.ipv4.tcp_syncookies=2")
+# The daemon reads this setting every second, and may see it before the first client does.
+miss_row("backend_sends_syn_cookies", "sysctl -qw net.ipv4.tcp_syncookies=2",
+         instead=["tcp_settings"])
 
 
 @row
