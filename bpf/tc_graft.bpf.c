@@ -17,6 +17,7 @@
  */
 #include <lb/steer.h>
 
+#include "graft/catch_up.h"
 #include "graft/cookie_tc.h"
 #include "graft/device.h"
 #include "graft/fragments.h"
@@ -160,6 +161,8 @@ int tc_graft(struct __sk_buff *skb)
 		return TC_ACT_SHOT;
 	if (p.f.th.rst && p.leg && nat_withholds_reset(&p))
 		return TC_ACT_SHOT;
+	if (__builtin_expect(lb_graft_lags(g), 0))
+		graft_catch_up(&p);
 	if (g->leg[1].flags & LB_GRAFT_HEADER_PENDING) {
 		r = nat_header_judge(&p);
 		if (r == NAT_HEADER_SEND)

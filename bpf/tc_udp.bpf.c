@@ -89,7 +89,8 @@ int tc_udp(struct __sk_buff *skb)
 		return TC_ACT_SHOT;
 	}
 	if ((is_copy && udp_begin(&p, meta->buckets, &found)) ||
-	    udp_find(&p, meta->buckets, 0, &found) || udp_find(&p, meta->buckets, 1, &found))
+	    udp_find(&p.key, p.hash, meta->buckets, 0, &found) ||
+	    udp_find(&p.key, p.hash, meta->buckets, 1, &found))
 		return udp_on_flow(skb, &p, &found, meta->epoch, shared);
 	if (udp_hop_limit(shared, &p) && udp_ask_stack(skb, &p, meta->epoch))
 		return TC_ACT_UNSPEC;

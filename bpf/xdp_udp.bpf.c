@@ -104,7 +104,8 @@ static __always_inline int xdp_udp_forward(struct xdp_md *ctx, struct udp_packet
 	if (!meta || !shared || !xdp_arrive(ctx, &route))
 		return XDP_PASS;
 	p->hash = lb_udp_hash(&p->key, meta->secret);
-	if (!udp_find(p, meta->buckets, 0, &found) && !udp_find(p, meta->buckets, 1, &found))
+	if (!udp_find(&p->key, p->hash, meta->buckets, 0, &found) &&
+	    !udp_find(&p->key, p->hash, meta->buckets, 1, &found))
 		return XDP_PASS;
 	f = udp_element_of(&lb_udp_flows, found.entry);
 	if (!f || !xdp_udp_is_open(f, found.leg, meta->epoch))

@@ -17,6 +17,7 @@
 #include <unistd.h>
 
 #include "base/cleanup.h"
+#include "base/clock.h"
 #include "base/listen_fds.h"
 #include "base/log.h"
 #include "base/log_queue.h"
@@ -32,6 +33,7 @@
 #include "kernel/admission/admit.h"
 #include "kernel/caps.h"
 #include "kernel/graft/table.h"
+#include "kernel/passing/program.h"
 #include "kernel/pin_service.h"
 #include "kernel/port_range.h"
 #include "kernel/report.h"
@@ -371,6 +373,11 @@ static int main_unload_all(const char *instance)
 		fprintf(stderr, "layer4-lb: source: client: %s\n", strerror(-r));
 		return r;
 	}
+	r = lb_passing_program_unload(instance, true);
+	if (r) {
+		fprintf(stderr, "layer4-lb: passing: %s\n", strerror(-r));
+		return r;
+	}
 	r = lb_admit_unload(instance);
 	if (r) {
 		fprintf(stderr, "layer4-lb: admission: %s\n", strerror(-r));
@@ -524,6 +531,7 @@ int main(int argc, char **argv)
 		return EXIT_USAGE;
 	if (!o.config)
 		o.config = main_find_config();
+	lb_clock_follow_kernel();
 	lb_caps_raise();
 	if (o.action == ACTION_RUN)
 		lb_pin_service_claim();

@@ -3,6 +3,8 @@
 #ifndef LB_BPF_GRAFT_COOKIE_TC_H
 #define LB_BPF_GRAFT_COOKIE_TC_H
 
+#include <lb/catch_up.h>
+
 #include "graft/cookie.h"
 #include "graft/joined.h"
 #include "nat/tcp_header.h"
@@ -56,6 +58,14 @@ static __always_inline void cookie_on_backend(struct packet *p, struct lb_graft 
 	}
 }
 
+/* Whether this host cannot learn where the streams are, so that no number is a guess. */
+static __always_inline bool cookie_lacks_streams(const struct packet *p)
+{
+	struct lb_nat_side *s = p->stale ? nat_side_of(p->entry) : NULL;
+
+	return s && LB_GRAFT_NOTE(s)->heard[1].flags & LB_HEARD_ELSEWHERE;
+}
+
 /*
  * Prepares a packet of a flow with a header, before it is counted. False: it must be dropped. Not
  * static: the verifier checks it once.
@@ -76,7 +86,7 @@ __noinline int cookie_admits(struct __sk_buff *skb, struct packet *p, struct lb_
 			return false;
 		nat_header_guard(g, s);
 	}
-	if (cookie_is_guess(p, g))
+	if (cookie_is_guess(p, g) && !cookie_lacks_streams(p))
 		return false;
 	if (skb->tc_index == COOKIE_COPY)
 		skb->tc_index = 0;

@@ -31,13 +31,14 @@
  * The check is stricter than that of the accounting: the clock of a forged packet must not replace
  * the peer's own, or the peer's packets would look old (PAWS).
  */
-static __always_inline bool graft_is_credible(const struct tcphdr *th,
+static __always_inline bool graft_is_credible(const struct packet *p,
 					      const struct lb_graft_leg *leg,
 					      const struct lb_graft_leg *other)
 {
+	const struct tcphdr *th = &p->f.th;
 	__u32 seq = bpf_ntohl(th->seq) + leg->seq_shift, ack = bpf_ntohl(th->ack_seq);
 
-	return th->ack && !th->syn && !th->rst &&
+	return th->ack && !th->syn && !th->rst && !p->stale &&
 	       seq - other->ack_max <= other->edge - other->ack_max &&
 	       ack - leg->ack_max <= leg->edge - leg->ack_max;
 }
@@ -97,7 +98,7 @@ static __always_inline bool graft_rewrite_aligned(struct packet *p, struct lb_gr
 			return false;
 	}
 	graft_change32(p, &word[1],
-		       bpf_htonl(graft_shift_timestamp(leg, graft_is_credible(&p->f.th, leg, other),
+		       bpf_htonl(graft_shift_timestamp(leg, graft_is_credible(p, leg, other),
 						       bpf_ntohl(word[1]))));
 	graft_change32(p, &word[2], bpf_htonl(graft_shift_echo(other, bpf_ntohl(word[2]))));
 	if (words > 5)
@@ -177,7 +178,7 @@ __noinline int rewrite_any(struct packet *p, struct lb_graft_leg *leg,
 	if (!p || !leg || !other)
 		return 0;
 	w.end = p->tcp_len - sizeof(struct tcphdr);
-	w.credible = graft_is_credible(&p->f.th, leg, other);
+	w.credible = graft_is_credible(p, leg, other);
 	__builtin_memcpy(w.opt, p->f.opt, OPT_MAX);
 	bpf_loop(OPT_MAX, graft_step_option, &w, 0);
 	p->diff += (__u32)bpf_csum_diff((__be32 *)p->f.opt, OPT_MAX, (__be32 *)w.opt, OPT_MAX, 0);

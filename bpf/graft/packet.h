@@ -45,7 +45,10 @@ struct packet {
 	__u32 entry, leg;
 	__u8 tcp_len; /* length of the TCP header with options */
 	bool ipv6;
-	bool irregular;
+	union {
+		bool irregular;
+		bool stale; /* its entry is (graft/catch_up.h); no irregular packet gets that far */
+	};
 	bool whole; /* f.th was read with the IP header; valid without options or extensions */
 };
 

@@ -152,7 +152,7 @@ static __always_inline void graft_account(const struct packet *p, struct lb_graf
 		return;
 	}
 	leg->last_ns = now;
-	if (p->f.th.syn)
+	if (p->f.th.syn || p->stale)
 		return;
 	if (p->payload || p->f.th.fin)
 		graft_account_data(p, leg, other, now, split);
@@ -213,7 +213,7 @@ static __always_inline void graft_hold_seq(struct packet *p, const struct lb_gra
 	struct tcphdr *th = &p->f.th;
 	__u32 seq = bpf_ntohl(th->seq), beyond = seq + leg->seq_shift - other->edge;
 
-	if (p->payload || th->syn || th->fin || th->rst || (__s32)beyond <= 0)
+	if (p->payload || th->syn || th->fin || th->rst || (__s32)beyond <= 0 || p->stale)
 		return;
 	graft_change32(p, &th->seq, bpf_htonl(seq - beyond));
 }

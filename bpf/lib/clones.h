@@ -12,5 +12,6 @@
 #define COOKIE_COPY  0x4c39 /* graft/cookie_tc.h */
 #define GRAFT_ONWARD 0x4c3a /* graft/send.h; no clone, but the packet itself */
 #define UDP_COPY     0x4c56 /* udp/ticket.h */
+#define UDP_ADMITTED 0x4c57 /* the same copy, after it has taken its ticket */
 
 #endif

@@ -8,13 +8,7 @@
 
 #include <lb/steer.h>
 
-#include "lib/parse.h"
-
-#define ICMP_HEADER_LEN      8
-#define ICMP_UNREACHABLE     3
-#define ICMP_TIME_EXCEEDED   11
-#define ICMP_PARAMETER       12
-#define ICMPV6_FIRST_MESSAGE 128 /* lower types are errors */
+#include "lib/ip_header.h"
 
 struct steer_packet {
 	struct lb_steer_key key;
@@ -48,20 +42,13 @@ static __always_inline int steer_read_ip(struct __sk_buff *skb, __u32 at, bool i
 	return parse_ipv4(&ip4, len);
 }
 
-static __always_inline bool steer_is_icmp_error(bool ipv6, __u8 type)
-{
-	if (ipv6)
-		return type < ICMPV6_FIRST_MESSAGE;
-	return type == ICMP_UNREACHABLE || type == ICMP_TIME_EXCEEDED || type == ICMP_PARAMETER;
-}
-
 /* An error is about a packet that went to the backend. Here <at> is where ICMP begins. */
 static __always_inline bool steer_read_icmp(struct __sk_buff *skb, __u32 at, struct steer_packet *p)
 {
 	__u32 len = 0;
 	__u8 type;
 
-	if (bpf_skb_load_bytes(skb, at, &type, 1) || !steer_is_icmp_error(p->ipv6, type))
+	if (bpf_skb_load_bytes(skb, at, &type, 1) || !ip_is_icmp_error(p->ipv6, type))
 		return false;
 	at += ICMP_HEADER_LEN;
 	if (steer_read_ip(skb, at, p->ipv6, p->key.client, p->key.backend, &len) != PARSED_TCP ||

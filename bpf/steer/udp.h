@@ -12,7 +12,6 @@
 #include "steer/read.h"
 #include "steer/socket.h"
 
-#define STEER_IPV6_MORE  1 /* in the fragment header, beside the offset */
 #define STEER_ICMP_CHECK 2 /* the offset of the checksum */
 
 enum steer_verdict {
@@ -32,71 +31,6 @@ struct {
 	__type(key, struct lb_steer_key);
 	__type(value, __u8);
 } lb_steer_pieces SEC(".maps");
-
-/* What an IP header says, with the fragment header of IPv6. */
-struct steer_ip {
-	__u32 len;
-	__u32 id;
-	__u8 protocol;
-	bool fragment;
-	bool later; /* a fragment without the header of its protocol */
-};
-
-static __always_inline bool steer_udp_read_v4(struct __sk_buff *skb, __u32 at, __be32 *from,
-					      __be32 *to, struct steer_ip *ret)
-{
-	struct iphdr ip;
-
-	if (bpf_skb_load_bytes(skb, at, &ip, sizeof(ip)) || ip.version != 4 || ip.ihl < 5)
-		return false;
-	lb_ip_map(from, ip.saddr);
-	lb_ip_map(to, ip.daddr);
-	*ret = (struct steer_ip){
-		.len = ip.ihl * 4,
-		.id = 1u << 16 | ip.id,
-		.protocol = ip.protocol,
-		.fragment = ip.frag_off & bpf_htons(PARSE_IPV4_OFFSET | PARSE_IPV4_MORE),
-		.later = ip.frag_off & bpf_htons(PARSE_IPV4_OFFSET),
-	};
-	return true;
-}
-
-static __always_inline bool steer_udp_read_v6(struct __sk_buff *skb, __u32 at, __be32 *from,
-					      __be32 *to, struct steer_ip *ret)
-{
-	struct {
-		__u8 next, reserved;
-		__be16 offset;
-		__be32 id;
-	} piece;
-	struct ipv6hdr ip;
-
-	if (bpf_skb_load_bytes(skb, at, &ip, sizeof(ip)) || ip.version != 6)
-		return false;
-	__builtin_memcpy(from, &ip.saddr, sizeof(ip.saddr));
-	__builtin_memcpy(to, &ip.daddr, sizeof(ip.daddr));
-	*ret = (struct steer_ip){.len = sizeof(ip), .protocol = ip.nexthdr};
-	if (ip.nexthdr != IPPROTO_FRAGMENT)
-		return true;
-	if (bpf_skb_load_bytes(skb, at + sizeof(ip), &piece, sizeof(piece)))
-		return false;
-	*ret = (struct steer_ip){
-		.len = sizeof(ip) + sizeof(piece),
-		.id = piece.id,
-		.protocol = piece.next,
-		.fragment = piece.offset & bpf_htons(PARSE_IPV6_OFFSET | STEER_IPV6_MORE),
-		.later = piece.offset & bpf_htons(PARSE_IPV6_OFFSET),
-	};
-	return true;
-}
-
-static __always_inline bool steer_udp_read(struct __sk_buff *skb, __u32 at, __be32 *from,
-					   __be32 *to, struct steer_ip *ret)
-{
-	if (skb->protocol == bpf_htons(ETH_P_IP))
-		return steer_udp_read_v4(skb, at, from, to, ret);
-	return skb->protocol == bpf_htons(ETH_P_IPV6) && steer_udp_read_v6(skb, at, from, to, ret);
-}
 
 static __always_inline void steer_udp_set_id(struct lb_steer_key *key, __u32 id)
 {
@@ -132,14 +66,14 @@ static __always_inline bool steer_udp_read_error(struct __sk_buff *skb, __u32 at
 						 struct steer_port_place *place)
 {
 	const __u32 quote_at = at + ICMP_HEADER_LEN;
-	struct steer_ip quoted;
+	struct ip_header quoted;
 	__be16 ports[2];
 	__u8 type;
 
 	if (bpf_skb_load_bytes(skb, at, &type, 1) ||
-	    !steer_is_icmp_error(skb->protocol == bpf_htons(ETH_P_IPV6), type))
+	    !ip_is_icmp_error(skb->protocol == bpf_htons(ETH_P_IPV6), type))
 		return false;
-	if (!steer_udp_read(skb, quote_at, key->client, key->backend, &quoted) ||
+	if (!ip_header_read(skb, quote_at, key->client, key->backend, &quoted) ||
 	    quoted.protocol != IPPROTO_UDP || quoted.later ||
 	    bpf_skb_load_bytes(skb, quote_at + quoted.len, ports, sizeof(ports)))
 		return false;
@@ -178,11 +112,11 @@ __noinline int steer_udp(struct __sk_buff *skb, __u32 at, __u32 port_min, __u32 
 {
 	struct lb_steer_udp_key flow = {.bits = LB_STEER_KEY_BITS};
 	struct steer_port_place place;
-	struct steer_ip ip;
+	struct ip_header ip;
 	lb_port port;
 	bool ours, foreign;
 
-	if (!steer_udp_read(skb, at, flow.key.backend, flow.key.client, &ip))
+	if (!ip_header_read(skb, at, flow.key.backend, flow.key.client, &ip))
 		return STEER_NOT_OURS;
 	if (ip.protocol == IPPROTO_UDP && ip.later)
 		return steer_udp_follows(&flow.key, ip.id) ? STEER_TO_SOCKET : STEER_NOT_OURS;
@@ -219,11 +153,11 @@ __noinline int steer_udp_question(struct __sk_buff *skb, __u32 at)
 {
 	struct steer_port_place place;
 	struct lb_steer_key key = {};
-	struct steer_ip ip;
+	struct ip_header ip;
 	lb_port port;
 
 	if (skb->tc_index == LB_STEER_TRANSLATED ||
-	    !steer_udp_read(skb, at, key.client, key.backend, &ip) || ip.protocol != IPPROTO_UDP ||
+	    !ip_header_read(skb, at, key.client, key.backend, &ip) || ip.protocol != IPPROTO_UDP ||
 	    ip.later || !steer_udp_read_ports(skb, at + ip.len, LB_STEER_TO_BACKEND, &key, &place))
 		return 1;
 	port = steer_port_for(&key, LB_STEER_TO_BACKEND);

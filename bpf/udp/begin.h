@@ -189,7 +189,7 @@ __noinline int udp_begin(const struct udp_packet *p, __u32 buckets, struct udp_f
 	lock = lb_udp_try_lock(common, p->hash);
 	if (!lock)
 		return false;
-	found = udp_find(p, buckets, 0, ret) ||
+	found = udp_find(&p->key, p->hash, buckets, 0, ret) ||
 		(udp_take_turn(p, &s) && udp_open(p, &s, buckets, ret));
 	lb_udp_unlock(lock);
 	return found;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR MIT */
-/* Finds the flow of a datagram, and notes the datagram in it. At any hook. */
+/* Notes a datagram in its flow, and at its gate. At any hook. */
 #ifndef LB_BPF_UDP_FLOW_H
 #define LB_BPF_UDP_FLOW_H
 
@@ -8,50 +8,6 @@
 
 /* How often the program tries to count at a gate while others change it. */
 #define UDP_GATE_TRIES 4
-
-struct udp_found {
-	__u64 state; /* under which the key was read */
-	__u32 entry, leg;
-};
-
-/*
- * Whether the entry in <ret> takes datagrams with the key of <p>, on the leg in <ret>. Sets the
- * state in <ret>.
- */
-UDP_STEP int udp_is_of(const struct udp_packet *p, struct udp_found *ret)
-{
-	struct lb_udp_flow *f = p && ret ? udp_element_of(&lb_udp_flows, ret->entry) : NULL;
-
-	if (!f)
-		return false;
-	/* For U3 the key must be read after the state. */
-	ret->state = UDP_ACQUIRE(f->state);
-	return lb_udp_takes(ret->state, ret->leg) &&
-	       lb_udp_key_equal(ret->leg ? &f->side[1].key : &f->side[0].key, &p->key);
-}
-
-/* Looks for a flow that takes <p> from <leg>. */
-UDP_STEP int udp_find(const struct udp_packet *p, __u32 buckets, __u32 leg, struct udp_found *ret)
-{
-	const struct lb_udp_bucket *b;
-	__u32 tag;
-
-	if (!p || !ret)
-		return false;
-	b = udp_element_of(&lb_udp_index, lb_udp_bucket_of(p->hash, buckets, leg));
-	tag = lb_udp_tag(p->hash);
-	ret->leg = leg;
-	for (__u32 i = 0; b && i < LB_UDP_SLOTS; i++) {
-		__u32 slot = UDP_READ(b->slot[i]);
-
-		if (!lb_udp_slot_has(slot, tag))
-			continue;
-		ret->entry = slot ^ tag;
-		if (udp_is_of(p, ret))
-			return true;
-	}
-	return false;
-}
 
 static __always_inline void udp_note_seen(struct lb_udp_side *from)
 {

@@ -1,39 +1,12 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR MIT */
-/* The maps of tc_udp: see include/lb/udp_offload.h. Sizes of 1 are set by the daemon. */
+/* The maps of tc_udp: see include/lb/udp_offload.h. */
 #ifndef LB_BPF_UDP_MAPS_H
 #define LB_BPF_UDP_MAPS_H
 
 #include <lb/nat_route.h>
 #include <lb/udp_offload.h>
 
-#include "lib/hook.h"
-
-/* The size of the table of flows, its secret and its epoch. */
-struct {
-	__uint(type, BPF_MAP_TYPE_ARRAY);
-	__uint(max_entries, 1);
-	__uint(map_flags, BPF_F_MMAPABLE);
-	__type(key, __u32);
-	__type(value, struct lb_udp_meta);
-} lb_udp_meta SEC(".maps");
-
-/* The entries whose keys have a hash. */
-struct {
-	__uint(type, BPF_MAP_TYPE_ARRAY);
-	__uint(max_entries, 1);
-	__uint(map_flags, BPF_F_MMAPABLE);
-	__type(key, __u32); /* lb_udp_bucket_of() */
-	__type(value, struct lb_udp_bucket);
-} lb_udp_index SEC(".maps");
-
-/* The flows. */
-struct {
-	__uint(type, BPF_MAP_TYPE_ARRAY);
-	__uint(max_entries, 1);
-	__uint(map_flags, BPF_F_MMAPABLE);
-	__type(key, __u32); /* entry */
-	__type(value, struct lb_udp_flow);
-} lb_udp_flows SEC(".maps");
+#include "udp/table.h"
 
 /* What else the program and the daemon tell each other. */
 struct {
@@ -74,26 +47,6 @@ struct {
 	__type(key, __u32); /* enum lb_udp_pass */
 	__type(value, __u64);
 } lb_udp_counts SEC(".maps");
-
-/*
- * A function that tc_udp needs in several places is not static, so that the verifier checks it
- * once. xdp_udp saves the call.
- */
-#ifndef UDP_STEP
-#define UDP_STEP __noinline
-#endif
-
-#define UDP_READ(word) (*(volatile typeof(word) *)&(word))
-/*
- * BPF before Linux 6.15 has no load with acquire semantics. A compare-and-swap that fails orders
- * nothing on ARMv8.0 (emit_ll_sc_atomic).
- */
-#define UDP_ACQUIRE(word) __sync_fetch_and_add(&(word), 0)
-
-static __always_inline void *udp_element_of(void *array, __u32 index)
-{
-	return bpf_map_lookup_elem(array, &index);
-}
 
 static __always_inline void udp_count(enum lb_udp_pass what, __u32 datagrams)
 {

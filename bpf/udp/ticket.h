@@ -17,9 +17,8 @@
 #include "udp/maps.h"
 #include "udp/read.h"
 
-/* Values of skb->tc_index, beside UDP_COPY. */
-#define UDP_ASKED    0x4c55 /* the datagram has a ticket */
-#define UDP_ADMITTED 0x4c57 /* a copy that has taken its ticket */
+/* The skb->tc_index of a datagram that has a ticket. lib/clones.h has those of its copy. */
+#define UDP_ASKED 0x4c55
 
 #define UDP_TICKETS   4096u
 #define UDP_TICKET_NS 500000000ull /* the copy of an older ticket is lost */

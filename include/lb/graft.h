@@ -38,6 +38,7 @@
 #include <linux/types.h>
 
 #include <lb/address.h>
+#include <lb/atomics.h>
 
 /*
  * The version of the layout and meaning of everything below. The daemon does not adopt pinned
@@ -108,7 +109,7 @@ enum {
  */
 enum {
 	LB_GRAFT_SEEN = 1 << 0,      /* a packet came by with numbers that our socket expects */
-	LB_GRAFT_IRREGULAR = 1 << 1, /* a packet had IP options or extensions, or may be cut */
+	LB_GRAFT_IRREGULAR = 1 << 1, /* IP options, or may be cut; later: lb/catch_up.h */
 	/* The peer has closed: fin_end is valid. The program clears the flag when data follows the
 	 * FIN, because then the FIN was not the peer's. */
 	LB_GRAFT_FIN = 1 << 2,

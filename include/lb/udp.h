@@ -167,7 +167,10 @@ struct lb_udp_flow {
 	__u64 first_ns;             /* of the first answer; 0: there was none */
 	/* The program needs none of the following members. */
 	__u64 begin_ns;
-	__u64 rest_until_ns;
+	union {
+		__u64 rest_until_ns; /* from the stage RESTING on */
+		__u64 earlier_ms; /* until then: another node began it so long before <begin_ns> */
+	};
 	__u64 counted_bytes
 		[2]; /* the part of side[].bytes that a daemon has added to its metrics */
 	__u64 counted_datagrams[2];
@@ -177,7 +180,7 @@ struct lb_udp_flow {
 	lb_port socket_port; /* 0, or the socket's port where leg 1 has the client's: lb/steer.h */
 	__u16 has_header;    /* 1: the last question has left with a PROXY header */
 	__u32 backend_hash;  /* lb_hash_name() of the backend's `addr` in lb.yaml; 0: unknown */
-	__u32 pad[1];
+	__u32 copy_stamp;    /* a part of the id of its copies at other nodes; 0: it has none */
 };
 _Static_assert(sizeof(struct lb_udp_flow) == 256, "four cache lines");
 

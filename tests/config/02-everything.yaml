@@ -23,6 +23,8 @@ cluster:
   nodes: 4
   key_file: /etc/layer4-lb/cluster.key
   insecure: true
+  addresses: ["192.0.2.10", "2001:db8::10"]
+  heir: lb-2
 rules:
   - name: everything
     listen: "0.0.0.0:8080"

@@ -3,7 +3,8 @@
  * `graft_fill INSTANCE RULE COUNT` creates the tables that a daemon leaves when it is killed with
  * COUNT idle grafts of rule RULE. Tests use it for more flows than they could open in a reasonable
  * time. The clients are in 198.18.0.0/15 behind lb0. The backends are 10.81.1.2:7980 and the ports
- * that follow, behind lb1.
+ * that follow, behind lb1. With `site` as a last argument, the addresses and interfaces are those
+ * of the first node in lbtest/site.py.
  *
  * The entries must match those of tcp/sockets/graft/graft.c in all fields that the daemon and the
  * BPF program read. Run it in the namespace where the daemon will run, while none does. Exit codes:
@@ -22,13 +23,16 @@
 #include "tcp/table/table.h"
 
 #define CLIENTS      0xc6120000u /* 198.18.0.0 */
-#define FRONT        0x0a510001u /* 10.81.0.1 */
-#define OWN          0x0a510101u /* 10.81.1.1 */
-#define BACKEND      0x0a510102u /* 10.81.1.2 */
 #define FRONT_PORT   6980
 #define BACKEND_PORT 7980
 #define PORT_MIN     10240
 #define PORTS        19760
+
+static struct {
+	const char *front, *own, *backend;
+	const char *ifaces[2]; /* towards clients and backends */
+} net = {"10.81.0.1", "10.81.1.1", "10.81.1.2", {"lb0", "lb1"}},
+  site = {"192.0.2.10", "10.83.0.101", "10.83.0.201", {"eth0", "eth1"}};
 
 /* One backend would need more local ports than there are: each gets <PORTS> grafts. */
 static __be16 backend_port(uint32_t i)
@@ -41,16 +45,16 @@ static void fill(struct lb_graft *g, uint32_t i, uint32_t rule_hash)
 	uint64_t now = lb_clock_ns();
 	__be16 port = htons((uint16_t)(PORT_MIN + i % PORTS));
 
-	g->leg[LB_LEG_CLIENT].saddr[0] = htonl(OWN);
+	g->leg[LB_LEG_CLIENT].saddr[0] = inet_addr(net.own);
 	g->leg[LB_LEG_CLIENT].sport = port;
-	g->leg[LB_LEG_CLIENT].daddr[0] = htonl(BACKEND);
+	g->leg[LB_LEG_CLIENT].daddr[0] = inet_addr(net.backend);
 	g->leg[LB_LEG_CLIENT].dport = backend_port(i);
-	g->leg[LB_LEG_CLIENT].ifindex = if_nametoindex("lb1");
-	g->leg[LB_LEG_BACKEND].saddr[0] = htonl(FRONT);
+	g->leg[LB_LEG_CLIENT].ifindex = if_nametoindex(net.ifaces[1]);
+	g->leg[LB_LEG_BACKEND].saddr[0] = inet_addr(net.front);
 	g->leg[LB_LEG_BACKEND].sport = htons(FRONT_PORT);
 	g->leg[LB_LEG_BACKEND].daddr[0] = htonl(CLIENTS + i);
 	g->leg[LB_LEG_BACKEND].dport = htons(40000);
-	g->leg[LB_LEG_BACKEND].ifindex = if_nametoindex("lb0");
+	g->leg[LB_LEG_BACKEND].ifindex = if_nametoindex(net.ifaces[0]);
 	for (unsigned int leg = 0; leg < 2; leg++)
 		g->leg[leg].first_ns = g->leg[leg].last_ns = g->leg[leg].data_ns = now;
 	g->accept_ns = now;
@@ -64,13 +68,13 @@ static int add(struct lb_graft_table *table, uint32_t pair, uint32_t rule_hash)
 {
 	const struct lb_tuple from_client = {
 		.saddr = {htonl(CLIENTS + pair)},
-		.daddr = {htonl(FRONT)},
+		.daddr = {inet_addr(net.front)},
 		.sport = htons(40000),
 		.dport = htons(FRONT_PORT),
 	};
 	const struct lb_tuple from_backend = {
-		.saddr = {htonl(BACKEND)},
-		.daddr = {htonl(OWN)},
+		.saddr = {inet_addr(net.backend)},
+		.daddr = {inet_addr(net.own)},
 		.sport = backend_port(pair),
 		.dport = htons((uint16_t)(PORT_MIN + pair % PORTS)),
 	};
@@ -90,8 +94,10 @@ int main(int argc, char **argv)
 	struct lb_graft_table *table;
 	int err;
 
-	if (argc != 4) {
-		fputs("usage: graft_fill INSTANCE RULE COUNT\n", stderr);
+	if (argc == 5 && !strcmp(argv[4], "site")) {
+		net = site;
+	} else if (argc != 4) {
+		fputs("usage: graft_fill INSTANCE RULE COUNT [site]\n", stderr);
 		return 2;
 	}
 	opts.instance = argv[1];

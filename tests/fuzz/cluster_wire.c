@@ -35,7 +35,8 @@ static void changed(void *arg, const struct lb_member_view *m, enum lb_member_ev
 	demand(lb_wire_name_valid(m->name));
 }
 
-static void shares(void *arg, uint64_t sender, const uint8_t *bytes, size_t len)
+static void shares(void *arg, uint64_t sender, enum lb_wire_section kind, const uint8_t *bytes,
+		   size_t len)
 {
 	demand(len <= LB_WIRE_BYTES_MAX);
 }

@@ -76,6 +76,15 @@ static void account_note_time(const struct lb_account *a, struct lb_backend *b,
 	lb_recent_add(&b->times[which], value, lb_loop_now_ms(a->loop));
 }
 
+void lb_account_client(struct lb_account *a, const struct lb_rule *rule, const struct lb_addr *own)
+{
+	if (!rule)
+		return;
+	lb_count(&lb_account_of(a, rule)->connections, 1);
+	if (a->is_shared && (!own || a->is_shared(a->copies, own)))
+		lb_count(&lb_account_of(a, rule)->shared_connections, 1);
+}
+
 void lb_account_open(struct lb_account *a, const struct lb_rule *rule, int64_t flows)
 {
 	if (rule)

@@ -63,6 +63,7 @@ struct lb_counters {
 	uint64_t sessions;              /* <connections> that did not begin on the path `nat` */
 	uint64_t nat_whys[LB_WHY_MAX_]; /* sessions that a backend served, by lb_session.nat_why */
 	uint64_t open_sessions;         /* for the worker's accept stage */
+	uint64_t shared_connections;    /* for service/leave.c: <connections> to a shared address */
 };
 
 /*
@@ -89,6 +90,9 @@ struct lb_account {
 		uint64_t full_ns;  /* when a whole burst of lines may be written again */
 		uint64_t unlogged; /* refusals without a line since the last line */
 	} refusals;
+	struct lb_copy_sink *copies; /* flow/copy.h; NULL: no other node keeps copies of flows */
+	/* Whether <own> is one of `cluster.addresses`. NULL: there are none. */
+	bool (*is_shared)(const struct lb_copy_sink *copies, const struct lb_addr *own);
 	enum lb_log_format log_format;
 	/* Writes a line to the access log; must not block. NULL: there is no access log. */
 	void (*log_line)(struct lb_account *a, const char *line, size_t len);
@@ -120,6 +124,8 @@ static inline struct lb_counters *lb_account_of(const struct lb_account *a,
  * it no longer exists: a flow of an earlier daemon may have lost both.
  */
 
+/* Counts a new client of the rule, which has come to our address <own>. NULL: that is unknown. */
+void lb_account_client(struct lb_account *a, const struct lb_rule *rule, const struct lb_addr *own);
 /* Adds <flows>, 1 or -1, to the open flows of the rule. lb_account_end() subtracts one itself. */
 void lb_account_open(struct lb_account *a, const struct lb_rule *rule, int64_t flows);
 /* Adds <flows>, 1 or -1, to the open flows of <sni_route>. Does nothing if that is a rule. */

@@ -7,6 +7,7 @@
 #include <unistd.h>
 
 #include "admin/job.h"
+#include "admin/leave.h"
 #include "admin/metrics.h"
 #include "admin/overview.h"
 #include "admin/trouble.h"
@@ -199,6 +200,8 @@ void lb_admin_answer_status(struct lb_admin_job *job)
 					 lb_admin_udp_status(lb_service_udp(s)));
 	lb_admin_text_add_member(&job->reply, "xdp", lb_admin_xdp_status(lb_service_xdp(s)));
 	lb_admin_text_add_member(&job->reply, "changes", lb_changes_status(s));
+	if (lb_service_leave(s))
+		lb_admin_text_add_member(&job->reply, "leave", lb_admin_leave_status(s));
 	lb_admin_text_add_member(&job->reply, "trouble", trouble.rows);
 	lb_admin_text_add_member(&job->reply, "trouble_count",
 				 json_integer((json_int_t)trouble.count));
@@ -275,6 +278,16 @@ void lb_admin_answer_ready(struct lb_admin_job *job)
 	char why[LB_READY_WHY_MAX];
 
 	if (lb_ready_check(job->opts->service, job->request.rule, why))
+		lb_admin_job_refuse(job, why);
+	else
+		lb_admin_job_answer(job, json_object());
+}
+
+void lb_admin_answer_source(struct lb_admin_job *job)
+{
+	char why[LB_READY_WHY_MAX];
+
+	if (lb_ready_check_sources(job->opts->service, why))
 		lb_admin_job_refuse(job, why);
 	else
 		lb_admin_job_answer(job, json_object());

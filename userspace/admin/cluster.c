@@ -5,6 +5,7 @@
 
 #include "admin/job.h"
 #include "admin/metrics_daemon.h"
+#include "admin/survival.h"
 #include "base/clock.h"
 #include "service/cluster.h"
 #include "service/service.h"
@@ -174,6 +175,9 @@ void lb_admin_answer_cluster(struct lb_admin_job *job)
 	lb_admin_text_end_list(&job->reply);
 	lb_admin_text_add_member(&job->reply, "cluster", cluster_summary(&report));
 	cluster_add_limits(job, lb_cluster_limits(c));
+	lb_service_hold(job->opts->service);
+	lb_admin_add_survival(&job->reply, job->opts->service);
+	lb_service_let_go(job->opts->service);
 	lb_admin_text_end(&job->reply);
 	lb_admin_job_end(job);
 }

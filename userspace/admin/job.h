@@ -97,6 +97,9 @@ void lb_admin_answer_changes(struct lb_admin_job *job);
 void lb_admin_answer_revert(struct lb_admin_job *job);
 void lb_admin_answer_explain(struct lb_admin_job *job);
 void lb_admin_answer_certificates(struct lb_admin_job *job);
+void lb_admin_answer_source(struct lb_admin_job *job);
+void lb_admin_answer_leave(struct lb_admin_job *job);
+void lb_admin_answer_rejoin(struct lb_admin_job *job);
 
 /* Calls the function that answers the job's command. */
 void lb_admin_answer(struct lb_admin_job *job);

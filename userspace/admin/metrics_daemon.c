@@ -9,6 +9,7 @@
 
 #include "admin/metrics_text.h"
 #include "admin/process_usage.h"
+#include "admin/survival.h"
 #include "admin/udp.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
@@ -363,6 +364,7 @@ void lb_metrics_write_daemon(FILE *out, struct lb_service *s,
 	metrics_admission(lb_service_admit(s), out);
 	metrics_same_host(lb_service_same_host(s), out);
 	metrics_cluster(lb_service_cluster(s), out);
+	lb_metrics_write_survival(out, s);
 	metrics_reloads(reloads, out);
 	metrics_process(s, out);
 }

@@ -11,6 +11,7 @@
 #include "admin/target.h"
 #include "backend/label.h"
 #include "balance/select.h"
+#include "balance/sticky_news.h"
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "base/plural.h"
@@ -135,7 +136,8 @@ static int sticky_list_once(struct answer *a, const struct part *p)
 
 static void sticky_clear(struct answer *a, const struct part *p)
 {
-	size_t found = lb_sticky_clear(lb_rule_sticky(p->rule), &p->which, a->now_ms);
+	const struct lb_sticky_time now = {a->now_ms, lb_clock_real_ms()};
+	size_t found = lb_sticky_clear_everywhere(lb_rule_sticky(p->rule), &p->which, now);
 	const struct lb_rule *rules;
 	size_t count = lb_service_rules(a->job->opts->service, &rules);
 

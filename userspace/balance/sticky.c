@@ -11,53 +11,19 @@
 #include <sys/param.h>
 
 #include "backend/identity.h"
+#include "balance/sticky_internal.h"
+#include "balance/sticky_news.h"
 #include "base/cleanup.h"
 
 /* Expired clients that a new flow removes. More than one, so that the table shrinks. */
 #define EXPIRE_FEW 4u
-/* Clients or chains that a long job handles before it releases the lock. */
-#define STEP 256u
-
-struct lb_sticky {
-	pthread_mutex_t lock;
-	struct lb_sticky_config config;
-	enum lb_hash_by naming; /* never changes */
-	bool one_client;        /* atomic */
-	struct lb_hash_table listed;
-	struct lb_list busy; /* clients with flows */
-	struct lb_list idle; /* the others, the oldest one first */
-	struct lb_sticky_counts counts;
-	struct lb_list mirrors;
-};
 
 static struct lb_sticky_mirror *sticky_mirror_of(const struct lb_list *node)
 {
 	return lb_container_of(node, struct lb_sticky_mirror, node);
 }
 
-static struct lb_sticky_client *sticky_client_of(const struct lb_list *node)
-{
-	return lb_container_of(node, struct lb_sticky_client, node);
-}
-
 /* --- the hash table, all under the lock ------------------------------------------------------- */
-
-static struct lb_sticky_client *sticky_client_at(struct lb_hash_item *item)
-{
-	return lb_container_of(item, struct lb_sticky_client, item);
-}
-
-static struct lb_sticky_client *sticky_find(const struct lb_sticky *t, const lb_mapped_ip key)
-{
-	struct lb_hash_item *item = lb_hash_table_find(&t->listed, key);
-
-	return item ? sticky_client_at(item) : NULL;
-}
-
-static uint32_t sticky_bits_of(const struct lb_sticky *t, const lb_mapped_ip addr)
-{
-	return lb_sticky_bits_of(addr, t->config.ipv4_prefix, t->config.ipv6_prefix);
-}
 
 static void sticky_key_of(const struct lb_sticky *t, const struct lb_addr *addr, lb_mapped_ip ret)
 {
@@ -65,10 +31,10 @@ static void sticky_key_of(const struct lb_sticky *t, const struct lb_addr *addr,
 	lb_sticky_client_of(ret, t->config.ipv4_prefix, t->config.ipv6_prefix, ret);
 }
 
-/* Returns a client that is in no list yet, or NULL without memory. <key> must be new. */
-static struct lb_sticky_client *sticky_add(struct lb_sticky *t, const lb_mapped_ip key)
+struct lb_sticky_client *lb_sticky_add(struct lb_sticky *t, const lb_mapped_ip key)
 {
-	struct lb_sticky_client *c = calloc(1, sizeof(*c));
+	struct lb_sticky_client *c =
+		calloc(1, t->in_cluster ? sizeof(struct sticky_in_cluster) : sizeof(*c));
 
 	if (!c)
 		return NULL;
@@ -99,19 +65,19 @@ static void sticky_direct(struct lb_sticky *t, struct lb_sticky_client *c, uint6
 	__atomic_store_n(&c->backend, identity, __ATOMIC_RELAXED);
 }
 
-static void sticky_set_backend(struct lb_sticky *t, struct lb_sticky_client *c, uint64_t identity)
+void lb_sticky_set_backend(struct lb_sticky *t, struct lb_sticky_client *c, uint64_t identity)
 {
 	sticky_direct(t, c, identity);
 	c->proven = identity;
 	c->trial = 0;
 	__atomic_store_n(&c->failed, false, __ATOMIC_RELAXED);
+	lb_sticky_note_backend(c);
 }
 
-/* Takes <c> out of the hash table, and frees it unless it has flows. */
-static void sticky_remove(struct lb_sticky *t, struct lb_sticky_client *c)
+void lb_sticky_remove(struct lb_sticky *t, struct lb_sticky_client *c)
 {
 	if (c->listed) {
-		sticky_set_backend(t, c, 0);
+		lb_sticky_set_backend(t, c, 0);
 		lb_hash_table_remove(&t->listed, &c->item);
 		c->listed = false;
 	}
@@ -119,12 +85,6 @@ static void sticky_remove(struct lb_sticky *t, struct lb_sticky_client *c)
 		return;
 	lb_list_remove(&c->node);
 	free(c);
-}
-
-static bool sticky_has_expired(const struct lb_sticky *t, const struct lb_sticky_client *c,
-			       uint64_t now_ms)
-{
-	return !c->flows && c->idle_ms + t->config.ttl_ms <= now_ms;
 }
 
 /* Removes up to <max> idle clients that have expired, or that are too many. True: more may wait. */
@@ -136,7 +96,7 @@ static bool sticky_expire(struct lb_sticky *t, uint64_t now_ms, uint32_t max)
 		if (!sticky_has_expired(t, c, now_ms) && t->listed.count <= t->config.max_clients)
 			return false;
 		node = node->next;
-		sticky_remove(t, c);
+		lb_sticky_remove(t, c);
 	}
 	return !max;
 }
@@ -147,7 +107,7 @@ static void sticky_expire_all(struct lb_sticky *t, uint64_t now_ms)
 {
 	for (bool more = true; more;) {
 		pthread_mutex_lock(&t->lock);
-		more = sticky_expire(t, now_ms, STEP);
+		more = sticky_expire(t, now_ms, STICKY_STEP);
 		pthread_mutex_unlock(&t->lock);
 	}
 }
@@ -181,13 +141,14 @@ void lb_sticky_free(struct lb_sticky **pt)
 	}
 	pthread_mutex_destroy(&t->lock);
 	lb_hash_table_fini(&t->listed, NULL);
+	free(t->outbox.queue);
 	free(t);
 }
 
 static void sticky_remove_unmirrored(struct lb_hash_item *item, void *table)
 {
 	sticky_client_at(item)->mirrored = false;
-	sticky_remove(table, sticky_client_at(item));
+	lb_sticky_remove(table, sticky_client_at(item));
 }
 
 /* The caller holds the lock, and resets the mirror. */
@@ -257,15 +218,17 @@ void lb_sticky_set_mirror(struct lb_sticky *t, struct lb_sticky_mirror *m)
 
 /* --- flows ------------------------------------------------------------------------------------ */
 
-/* A full table gives up the client that has been idle for longest. False: all have flows. */
-static bool sticky_make_room(struct lb_sticky *t)
+bool lb_sticky_make_room(struct lb_sticky *t)
 {
+	struct lb_sticky_client *oldest;
+
 	if (t->listed.count < t->config.max_clients)
 		return true;
-	t->counts.overflows++;
-	if (lb_list_empty(&t->idle))
+	oldest = lb_list_empty(&t->idle) ? NULL : sticky_client_of(t->idle.next);
+	t->counts.overflows += !oldest || !lb_sticky_stays_cleared(oldest);
+	if (!oldest)
 		return false;
-	sticky_remove(t, sticky_client_of(t->idle.next));
+	lb_sticky_remove(t, oldest);
 	return true;
 }
 
@@ -279,12 +242,14 @@ static struct lb_sticky_client *sticky_hold(struct lb_sticky *t, const struct lb
 	sticky_key_of(t, addr, key);
 	c = sticky_find(t, key);
 	if (!c || sticky_has_expired(t, c, now_ms)) {
-		if (!c && sticky_make_room(t))
-			c = sticky_add(t, key);
+		if (!c && lb_sticky_make_room(t))
+			c = lb_sticky_add(t, key);
 		if (!c)
 			return NULL;
-		sticky_set_backend(t, c, has ? lb_sticky_identity(t, has) : 0);
+		lb_sticky_set_backend(t, c, has ? lb_sticky_identity(t, has) : 0);
+		lb_sticky_note_adoption(c);
 	}
+	lb_sticky_note_use(c, now_ms);
 	__atomic_store_n(&c->held_ms, now_ms, __ATOMIC_RELAXED);
 	if (!c->flows++) {
 		lb_list_remove(&c->node);
@@ -309,6 +274,7 @@ static void sticky_begin_idle(struct lb_sticky *t, struct lb_sticky_client *c, u
 	c->idle_ms = now_ms;
 	lb_list_remove(&c->node);
 	lb_list_append(&t->idle, &c->node);
+	lb_sticky_note_use(c, now_ms);
 }
 
 void lb_sticky_release(struct lb_sticky_client **pc, uint64_t now_ms)
@@ -323,11 +289,11 @@ void lb_sticky_release(struct lb_sticky_client **pc, uint64_t now_ms)
 	c->flows--;
 	/* Only UDP leaves a trial open: the new backend has neither answered nor refused. */
 	if (!c->flows && c->proven && c->backend != c->proven)
-		sticky_set_backend(t, c, c->backend);
-	if (!c->flows && c->backend)
+		lb_sticky_set_backend(t, c, c->backend);
+	if (!c->flows && (c->backend || lb_sticky_stays_cleared(c)))
 		sticky_begin_idle(t, c, now_ms);
 	else if (!c->flows)
-		sticky_remove(t, c);
+		lb_sticky_remove(t, c);
 	pthread_mutex_unlock(&t->lock);
 }
 
@@ -348,6 +314,7 @@ static void sticky_begin_trial(struct lb_sticky_client *c, uint64_t identity)
 {
 	sticky_direct(c->table, c, identity);
 	c->trial = identity;
+	lb_sticky_note_backend(c);
 }
 
 void lb_sticky_bind(struct lb_sticky_client *c, const struct lb_backend *b)
@@ -391,6 +358,7 @@ void lb_sticky_failed(struct lb_sticky_client *c, uint64_t identity, bool forget
 	}
 	if (c->backend == identity)
 		sticky_direct(c->table, c, c->proven);
+	lb_sticky_note_backend(c);
 	pthread_mutex_unlock(&c->table->lock);
 }
 
@@ -425,7 +393,7 @@ void lb_sticky_connects_end(struct lb_sticky_client *c)
 static void sticky_prove(struct lb_sticky_client *c, uint64_t identity)
 {
 	if (c->backend == identity || c->trial == identity)
-		sticky_set_backend(c->table, c, identity);
+		lb_sticky_set_backend(c->table, c, identity);
 }
 
 void lb_sticky_prove(struct lb_sticky_client *c, const struct lb_backend *b)
@@ -459,6 +427,7 @@ struct sticky_walk {
 	const struct lb_sticky_filter *which;
 	uint64_t now_ms;
 	bool clears;
+	uint64_t real_ms; /* with <clears>: other nodes follow, and this is the time; or 0 */
 	bool ends_at_first;
 	struct lb_sticky_record *records;
 	size_t max, found;
@@ -511,6 +480,22 @@ static bool sticky_is_selected(const struct lb_sticky *t, const struct sticky_wa
 	       (c->proven && sticky_selects_backend(w->which, c->proven));
 }
 
+static void sticky_clear_one(struct lb_sticky *t, const struct sticky_walk *w,
+			     struct lb_sticky_client *c)
+{
+	if (!sticky_selects_backend(w->which, c->backend)) {
+		c->proven = 0; /* its trial goes on */
+		lb_sticky_note_backend(c);
+		return;
+	}
+	lb_sticky_set_backend(t, c, 0);
+	if (w->real_ms)
+		lb_sticky_note_clearing(c, w->real_ms);
+	/* Its flows still count, for the backend that it gets next. */
+	if (!c->flows && !lb_sticky_stays_cleared(c))
+		lb_sticky_remove(t, c);
+}
+
 static void sticky_walk_chain(struct lb_sticky *t, struct sticky_walk *w, size_t chain)
 {
 	for (struct lb_hash_item *item = t->listed.chains[chain], *next; item; item = next) {
@@ -522,14 +507,8 @@ static void sticky_walk_chain(struct lb_sticky *t, struct sticky_walk *w, size_t
 		if (w->found < w->max)
 			w->records[w->found] = sticky_record_of(t, c, w->now_ms);
 		w->found++;
-		if (!w->clears)
-			continue;
-		if (!sticky_selects_backend(w->which, c->backend))
-			c->proven = 0; /* its trial goes on */
-		else if (c->flows)     /* they still count, for the backend that it gets next */
-			sticky_set_backend(t, c, 0);
-		else
-			sticky_remove(t, c);
+		if (w->clears)
+			sticky_clear_one(t, w, c);
 	}
 }
 
@@ -547,7 +526,8 @@ static size_t sticky_walk(struct lb_sticky *t, struct sticky_walk *w)
 		w->bits = clients->bits + (clients->family == AF_INET ? 96 : 0);
 	for (size_t chain = 0; more && !(w->found && w->ends_at_first);) {
 		pthread_mutex_lock(&t->lock);
-		for (size_t end = MIN(chain + STEP, t->listed.chains_count); chain < end; chain++)
+		for (size_t end = MIN(chain + STICKY_STEP, t->listed.chains_count); chain < end;
+		     chain++)
 			sticky_walk_chain(t, w, chain);
 		more = chain < t->listed.chains_count;
 		pthread_mutex_unlock(&t->lock);
@@ -566,6 +546,15 @@ size_t lb_sticky_list(struct lb_sticky *t, const struct lb_sticky_filter *which,
 size_t lb_sticky_clear(struct lb_sticky *t, const struct lb_sticky_filter *which, uint64_t now_ms)
 {
 	struct sticky_walk w = {.which = which, .now_ms = now_ms, .clears = true};
+
+	return sticky_walk(t, &w);
+}
+
+size_t lb_sticky_clear_everywhere(struct lb_sticky *t, const struct lb_sticky_filter *which,
+				  struct lb_sticky_time now)
+{
+	struct sticky_walk w = {
+		.which = which, .now_ms = now.ms, .clears = true, .real_ms = now.real_ms};
 
 	return sticky_walk(t, &w);
 }
@@ -644,12 +633,13 @@ static struct lb_sticky_client *
 sticky_add_idle(struct lb_sticky *t, const struct lb_sticky_record *r, struct lb_list **newer)
 {
 	struct lb_sticky_client *c =
-		t->listed.count < t->config.max_clients ? sticky_add(t, r->key) : NULL;
+		t->listed.count < t->config.max_clients ? lb_sticky_add(t, r->key) : NULL;
 
 	if (!c)
 		return NULL;
 	c->idle_ms = r->idle_ms;
-	while ((*newer)->prev != &t->idle && sticky_client_of((*newer)->prev)->idle_ms > c->idle_ms)
+	while ((*newer)->prev != &t->idle &&
+	       sticky_since(c->idle_ms, sticky_client_of((*newer)->prev)->idle_ms) > 0)
 		*newer = (*newer)->prev;
 	lb_list_append(*newer, &c->node);
 	*newer = &c->node;
@@ -673,9 +663,11 @@ int lb_sticky_restore(struct lb_sticky *t, const struct lb_sticky_record *all, s
 		if (!r->backend || r->bits != sticky_bits_of(t, r->key))
 			continue;
 		c = sticky_find(t, r->key) ?: sticky_add_idle(t, r, &newer);
-		if (c && (overrides || !c->backend))
-			sticky_set_backend(
-				t, c, map ? lb_identity_translate(map, r->backend) : r->backend);
+		if (!c || (c->backend && !overrides))
+			continue;
+		lb_sticky_set_backend(t, c,
+				      map ? lb_identity_translate(map, r->backend) : r->backend);
+		lb_sticky_note_adoption(c);
 	}
 	pthread_mutex_unlock(&t->lock);
 	return 0;

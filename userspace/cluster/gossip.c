@@ -33,9 +33,8 @@ struct lb_gossip {
 			uint32_t alive);
 	void (*clock)(void *arg, const struct lb_addr *from, int64_t ahead_ms);
 	void (*twin)(void *arg, const struct lb_addr *addr);
-	void (*shares)(void *arg, uint64_t id, const uint8_t *bytes, size_t len);
-	void (*health)(void *arg, uint64_t id, const uint8_t *bytes, size_t len);
 	void *arg;
+	struct lb_gossip_listener *listeners[LB_WIRE_SECTIONS];
 };
 
 __attribute__((format(printf, 3, 4))) static int refuse(int err, char why[LB_GOSSIP_WHY_MAX],
@@ -107,20 +106,18 @@ static void gossip_member_changed(void *arg, const struct lb_member_view *m,
 	struct lb_gossip *g = arg;
 
 	g->changed(g->arg, m, event, lb_member_alive(g->members));
+	for (unsigned int kind = 0; kind < LB_WIRE_SECTIONS; kind++)
+		if (g->listeners[kind] && g->listeners[kind]->changed)
+			g->listeners[kind]->changed(g->listeners[kind], m, event);
 }
 
-static void gossip_shares_came(void *arg, uint64_t sender, const uint8_t *bytes, size_t len)
+static void gossip_section_came(void *arg, uint64_t sender, enum lb_wire_section kind,
+				const uint8_t *bytes, size_t len)
 {
-	struct lb_gossip *g = arg;
+	struct lb_gossip_listener *l = ((struct lb_gossip *)arg)->listeners[kind];
 
-	g->shares(g->arg, sender, bytes, len);
-}
-
-static void gossip_health_came(void *arg, uint64_t sender, const uint8_t *bytes, size_t len)
-{
-	struct lb_gossip *g = arg;
-
-	g->health(g->arg, sender, bytes, len);
+	if (l)
+		l->receive(l, sender, bytes, len);
 }
 
 static void gossip_twin_seen(void *arg, const struct lb_addr *addr)
@@ -283,8 +280,7 @@ static int gossip_open_membership(struct lb_gossip *g, const struct lb_gossip_op
 	static const struct lb_member_ops ops = {
 		.send = gossip_send_datagram,
 		.changed = gossip_member_changed,
-		.shares = gossip_shares_came,
-		.health = gossip_health_came,
+		.section = gossip_section_came,
 		.twin = gossip_twin_seen,
 	};
 	struct lb_member_params p = {
@@ -326,8 +322,6 @@ int lb_gossip_open(struct lb_gossip **ret, const struct lb_gossip_opts *opts,
 	g->changed = opts->changed;
 	g->clock = opts->clock;
 	g->twin = opts->twin;
-	g->shares = opts->shares;
-	g->health = opts->health;
 	g->arg = opts->arg;
 	lb_timer_init(&g->timer, gossip_on_timer);
 	err = opts->config->key_file ? gossip_open_cipher(g, opts->config->key_file, why) : 0;
@@ -411,6 +405,11 @@ int lb_gossip_read_keys(struct lb_gossip *g, const char *path, char why[LB_GOSSI
 	pthread_mutex_unlock(&g->lock);
 	lb_cipher_keys_wipe(&keys);
 	return err ? refuse(err, why, "cannot set up encryption: %s", strerror(-err)) : 0;
+}
+
+void lb_gossip_listen(struct lb_gossip *g, enum lb_wire_section kind, struct lb_gossip_listener *l)
+{
+	g->listeners[kind] = l;
 }
 
 void lb_gossip_say(struct lb_gossip *g, uint64_t id, enum lb_wire_section kind,

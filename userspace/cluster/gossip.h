@@ -38,11 +38,16 @@ struct lb_gossip_opts {
 	void (*clock)(void *arg, const struct lb_addr *from, int64_t ahead_ms);
 	/* The node at <addr> has the name of this one. Called at most once a minute. */
 	void (*twin)(void *arg, const struct lb_addr *addr);
-	/* Node <id> has sent a message about shared limits (cluster/share). */
-	void (*shares)(void *arg, uint64_t id, const uint8_t *bytes, size_t len);
-	/* Node <id> has sent results of its health checks (cluster/opinion). */
-	void (*health)(void *arg, uint64_t id, const uint8_t *bytes, size_t len);
 	void *arg;
+};
+
+/* Gets the sections of one kind. The structure is a member of its user's. */
+struct lb_gossip_listener {
+	void (*receive)(struct lb_gossip_listener *l, uint64_t id, const uint8_t *bytes,
+			size_t len);
+	/* Like lb_gossip_opts.changed. May be NULL. */
+	void (*changed)(struct lb_gossip_listener *l, const struct lb_member_view *m,
+			enum lb_member_event event);
 };
 
 struct lb_gossip_report {
@@ -73,6 +78,8 @@ int lb_gossip_bind(struct lb_gossip *g, const struct lb_addr *addr, char why[LB_
  * the loop does not run any more.
  */
 void lb_gossip_unbind(struct lb_gossip *g);
+/* Gives the sections of <kind> to <l>, which outlives the loop's thread. */
+void lb_gossip_listen(struct lb_gossip *g, enum lb_wire_section kind, struct lb_gossip_listener *l);
 /* Does nothing if *g is NULL. */
 void lb_gossip_close(struct lb_gossip **g);
 
@@ -89,9 +96,8 @@ void lb_gossip_set_config(struct lb_gossip *g, uint32_t config_hash);
  */
 int lb_gossip_read_keys(struct lb_gossip *g, const char *path, char why[LB_GOSSIP_WHY_MAX]);
 /*
- * Sends node <id> a message of cluster/share or cluster/opinion. The message is lost if the node is
- * not present. Any thread may call it, but no callback of lb_gossip_opts: they run under the same
- * lock.
+ * Sends node <id> a section of up to lb_member_section_max() bytes. It is lost if the node is not
+ * present. Any thread may call it, but no callback and no listener: they run under the same lock.
  */
 void lb_gossip_say(struct lb_gossip *g, uint64_t id, enum lb_wire_section kind,
 		   const uint8_t *bytes, size_t len);

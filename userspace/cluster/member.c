@@ -120,18 +120,18 @@ static void member_answer(struct lb_membership *g, const struct lb_addr *from,
 	}
 }
 
-/* Hands the sections that are not about the membership to their callbacks. */
+/* Hands the sections that are not about the membership to the callback. */
 static void member_hand_on(struct lb_membership *g, const struct lb_wire_in *in)
 {
 	const struct lb_member_ops *ops = g->params.ops;
-	const struct member *m = in->shares || in->health ? member_find(g, in->head.sender) : NULL;
 
-	if (!m || m->state > LB_MEMBER_SUSPECT)
-		return;
-	if (in->shares && ops->shares)
-		ops->shares(g->params.arg, m->id, in->shares, in->shares_len);
-	if (in->health && ops->health)
-		ops->health(g->params.arg, m->id, in->health, in->health_len);
+	for (unsigned int kind = LB_WIRE_SHARES; ops->section && kind < LB_WIRE_SECTIONS; kind++) {
+		const struct lb_wire_bytes *s = &in->sections[kind];
+		const struct member *m = s->bytes ? member_find(g, in->head.sender) : NULL;
+
+		if (m && m->state <= LB_MEMBER_SUSPECT)
+			ops->section(g->params.arg, m->id, kind, s->bytes, s->len);
+	}
 }
 
 void lb_member_receive(struct lb_membership *g, uint64_t now_us, const struct lb_addr *from,

@@ -89,15 +89,11 @@ struct lb_member_ops {
 	void (*send)(void *arg, const struct lb_addr *to, const uint8_t *bytes, size_t len);
 	void (*changed)(void *arg, const struct lb_member_view *m, enum lb_member_event event);
 	/*
-	 * Member <sender>, which is alive or suspect, has sent a section LB_WIRE_SHARES. NULL: such
-	 * sections are ignored.
+	 * Member <sender>, which is alive or suspect, has sent a section that is not about the
+	 * membership. NULL: such sections are ignored.
 	 */
-	void (*shares)(void *arg, uint64_t sender, const uint8_t *bytes, size_t len);
-	/*
-	 * Member <sender>, which is alive or suspect, has sent a section LB_WIRE_HEALTH. NULL: such
-	 * sections are ignored.
-	 */
-	void (*health)(void *arg, uint64_t sender, const uint8_t *bytes, size_t len);
+	void (*section)(void *arg, uint64_t sender, enum lb_wire_section kind, const uint8_t *bytes,
+			size_t len);
 	/* The node at <addr> has the name of this one. May be NULL. */
 	void (*twin)(void *arg, const struct lb_addr *addr);
 };

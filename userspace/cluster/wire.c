@@ -328,16 +328,10 @@ static bool wire_read_section(struct reader *r, struct lb_wire_in *in)
 			return false;
 		in->updates = bytes;
 		in->updates_len = len;
-	} else if (kind == LB_WIRE_SHARES) {
-		if (in->shares)
+	} else if (kind >= LB_WIRE_SHARES && kind < LB_WIRE_SECTIONS) {
+		if (in->sections[kind].bytes)
 			return false;
-		in->shares = bytes;
-		in->shares_len = len;
-	} else if (kind == LB_WIRE_HEALTH) {
-		if (in->health)
-			return false;
-		in->health = bytes;
-		in->health_len = len;
+		in->sections[kind] = (struct lb_wire_bytes){bytes, len};
 	}
 	return true;
 }

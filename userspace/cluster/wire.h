@@ -45,9 +45,12 @@ enum lb_wire_kind {
 };
 
 enum lb_wire_section {
-	LB_WIRE_UPDATES = 1, /* changes of members: struct lb_wire_update */
-	LB_WIRE_SHARES,      /* messages about shared limits (cluster/share) */
-	LB_WIRE_HEALTH,      /* results of health checks (cluster/opinion) */
+	LB_WIRE_UPDATES = 1,   /* changes of members: struct lb_wire_update */
+	LB_WIRE_SHARES,        /* messages about shared limits (cluster/share) */
+	LB_WIRE_HEALTH,        /* results of health checks (cluster/opinion) */
+	LB_WIRE_PASSING,       /* how to pass packets to the sender (passing/) */
+	LB_WIRE_CONVERSATIONS, /* which UDP flows the sender has (passing/) */
+	LB_WIRE_COPIES,        /* copies of flows (copies/) */
 	LB_WIRE_SECTIONS,
 };
 
@@ -130,10 +133,11 @@ struct lb_wire_in {
 	struct lb_wire_head head;
 	const uint8_t *updates;
 	size_t updates_len;
-	const uint8_t *shares;
-	size_t shares_len;
-	const uint8_t *health;
-	size_t health_len;
+	/* By kind, from LB_WIRE_SHARES on. */
+	struct lb_wire_bytes {
+		const uint8_t *bytes;
+		size_t len;
+	} sections[LB_WIRE_SECTIONS];
 };
 
 /*

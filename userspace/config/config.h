@@ -94,6 +94,9 @@ struct lb_cluster_config {
 	uint32_t nodes;
 	char *key_file;
 	bool insecure;
+	struct lb_addr *addresses; /* that the nodes share; without a port */
+	size_t addresses_count;
+	char *heir; /* the name of the node that gets copies of our flows; NULL: none */
 };
 
 struct lb_config {

@@ -17,6 +17,7 @@
 #include "daemon/stop.h"
 #include "service/instance.h"
 #include "service/internal.h"
+#include "service/leave.h"
 #include "service/rendezvous.h"
 #include "upgrade/offer.h"
 #include "worker.h"
@@ -119,6 +120,8 @@ static bool ending_pause(struct lb_run *r)
 	/* systemd sends its signal to a daemon that became the main process during ExecStop=. */
 	if (!lb_run_is_stop(sig) || (sig == LB_RESTART_SIGNAL && r->told))
 		return true;
+	if (r->leaves && !r->service->released && lb_stop_leave_to_heir(r->service))
+		return false;
 	if (r->told) {
 		lb_info("second signal: cutting %s",
 			LB_COUNTED(lb_service_flows(r->service), "flow"));
@@ -137,6 +140,23 @@ static bool ending_goes_on(const struct lb_run *r, bool has_work, uint64_t *idle
 	return has_work || ending_is_needed(r, *idle_ms);
 }
 
+/*
+ * Takes a step in leaving the cluster, and begins the drain when that is over. Returns false if the
+ * last flows stay for the heir, so that there is nothing to drain.
+ */
+static bool ending_leaves_or_drains(struct lb_run *r)
+{
+	struct lb_service *s = r->service;
+
+	if (!r->leaves || (!s->left_ms && (s->released || lb_leave_holds_stop(s->leave))))
+		return true;
+	r->leaves = false;
+	if (!s->left_ms && lb_stop_leave_to_heir(s))
+		return false;
+	lb_stop_drain(s);
+	return true;
+}
+
 static void ending_drain(struct lb_run *r)
 {
 	struct lb_service *service = r->service;
@@ -149,9 +169,11 @@ static void ending_drain(struct lb_run *r)
 		return;
 	if (r->told == SIGUSR2 && !service->left_ms && lb_stop_leave(service))
 		return;
-	if (r->told)
+	r->leaves = r->told && lb_stop_leave_cluster(service);
+	if (r->told && !r->leaves)
 		lb_stop_drain(service);
-	lb_info("draining: %s", LB_COUNTED(lb_service_flows(service), "flow"));
+	lb_info("%s: %s", r->leaves ? "leaving the cluster" : "draining",
+		LB_COUNTED(lb_service_flows(service), "flow"));
 	do {
 		r->starts_again =
 			ending_stands_by(r) && lb_rendezvous_is_vacant(service->rendezvous);
@@ -171,8 +193,9 @@ static void ending_drain(struct lb_run *r)
 		moving = lb_takeover_offer_move(r->offer);
 		(void)lb_watchdog_look(&r->watchdog, service, lb_clock_ms());
 		(void)lb_log_flush();
-	} while (ending_pause(r) &&
-		 ending_goes_on(r, moving || lb_stop_drain_step(service) || wanted, &idle_ms));
+	} while (ending_pause(r) && ending_leaves_or_drains(r) &&
+		 ending_goes_on(r, r->leaves || moving || lb_stop_drain_step(service) || wanted,
+				&idle_ms));
 }
 
 bool lb_run_stop(struct lb_run *r)

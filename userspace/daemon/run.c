@@ -26,6 +26,7 @@
 #include "service/files.h"
 #include "service/instance.h"
 #include "service/internal.h"
+#include "service/leave.h"
 #include "service/path_watch.h"
 #include "service/reload.h"
 #include "service/rule.h"
@@ -61,8 +62,9 @@ static void run_reload(struct lb_run *r)
 	 * before the reload.
 	 */
 	lb_takeover_offer_cancel(r->offer, "the configuration is read again");
-	(void)lb_notify("RELOADING=1\nMONOTONIC_USEC=%llu",
-			(unsigned long long)(lb_clock_ns() / 1000));
+	(void)lb_notify(
+		"RELOADING=1\nMONOTONIC_USEC=%llu",
+		(unsigned long long)((lb_clock_ns() + (uint64_t)lb_clock_offset_ns) / 1000));
 	if (!lb_apply_file(r->service, r->path, r->watch ? &trace : NULL))
 		run_look_at_named_files(r, true);
 	/* The watch need not report the state that the reload has read. */
@@ -163,10 +165,12 @@ static void run_serve(struct lb_run *r)
 			{.fd = -1},
 			{.fd = grafts ? grafts->grow_fd : -1, .events = POLLIN},
 			{.fd = lb_edit_queue_fd(r->service->edit_queue), .events = POLLIN},
+			{.fd = lb_leave_fd(r->service->leave), .events = POLLIN},
 		};
 		int sig, ms = lb_watchdog_look(&r->watchdog, r->service, lb_clock_ms());
 
 		ms = run_min_timeout(ms, lb_path_watch_look(r->paths, r->service, lb_clock_ms()));
+		ms = run_min_timeout(ms, lb_leave_look(r->service->leave));
 		ms = run_min_timeout(ms, lb_log_flush());
 		lb_takeover_offer_poll(r->offer, fds + 2);
 		/* An edit waits for the end of a takeover, which it would spoil. */

@@ -29,6 +29,7 @@
 #include "base/log.h"
 #include "base/plural.h"
 #include "base/signals.h"
+#include "copies/copies.h"
 #include "daemon/dns_wait.h"
 #include "daemon/share.h"
 #include "daemon/stop.h"
@@ -42,6 +43,7 @@
 #include "service/edit_queue.h"
 #include "service/instance.h"
 #include "service/internal.h"
+#include "service/leave.h"
 #include "service/listeners.h"
 #include "service/parts/admission.h"
 #include "service/parts/part.h"
@@ -141,7 +143,7 @@ static int start_open_parts(struct start *start)
 	LB_AUTO_CLOSE int udp_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_UDP_TABLE);
 	struct lb_opening *o = &start->parts;
 
-	o->takeover = start->takeover;
+	o->takeover = start->s->takes_over = start->takeover;
 	o->pins_root_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_PINS_ROOT);
 	o->pins_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_PINS);
 	o->grafts_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_GRAFTS);
@@ -233,6 +235,11 @@ static int start_check_ready(void *arg, const char *rule, char why[LB_READY_WHY_
 	return lb_ready_check(arg, rule, why);
 }
 
+static int start_check_sources(void *arg, char why[LB_READY_WHY_MAX])
+{
+	return lb_ready_check_sources(arg, why);
+}
+
 /*
  * Returns the socket with which the other daemon serves its metrics, if that listens at the address
  * that is configured here; else -1.
@@ -266,6 +273,7 @@ static int start_try_exporter(struct lb_service *s, int fd)
 		.render = lb_metrics_render,
 		.alive = start_is_alive,
 		.ready = start_check_ready,
+		.sources = start_check_sources,
 		.overview = lb_overview_render,
 		.has_page = lb_overview_has_page,
 		.arg = s,
@@ -397,6 +405,7 @@ static int start_commit(struct start *start)
 	if (err)
 		return err;
 	lb_takeover_read_state(start->takeover, s, false);
+	__atomic_store_n(&s->replaces, true, __ATOMIC_RELEASE);
 	/* The first client of the admin socket must learn that flows are still to come. */
 	before = lb_takeover_report(start->takeover);
 	lb_service_set_predecessor(s, &before);
@@ -546,6 +555,8 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 					 lb_cluster_limits(s->cluster));
 	if (!err)
 		err = lb_tls_secrets_read(s->secrets, lb_cluster_key_file(s->cluster));
+	if (!err)
+		err = lb_parts_meet(s) ?: lb_leave_open(s);
 	if (err)
 		return err;
 	start_tidy_hook(s);
@@ -656,6 +667,7 @@ int lb_start(struct lb_service **ret, const struct lb_config *config, struct lb_
 	if (err)
 		return err;
 	__atomic_store_n(&s->up, true, __ATOMIC_RELEASE);
+	lb_copies_serve(s->copies);
 	/* Probes have waited in the backlogs, so none of them finds a daemon that is starting. */
 	lb_health_ports_settle(s);
 	*ret = LB_TAKE_PTR(s);

@@ -16,6 +16,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/plural.h"
+#include "copies/copies.h"
 #include "failover/backends.h"
 #include "failover/drain.h"
 #include "service/changes.h"
@@ -23,6 +24,7 @@
 #include "service/edit_queue.h"
 #include "service/instance.h"
 #include "service/internal.h"
+#include "service/leave.h"
 #include "service/parts/admission.h"
 #include "service/parts/part.h"
 #include "service/rendezvous.h"
@@ -70,12 +72,20 @@ static void stop_accepting(struct lb_service *s)
 	lb_health_ports_close(s);
 }
 
+bool lb_stop_leave_cluster(struct lb_service *s)
+{
+	if (s->stop_ms || s->left_ms)
+		return false;
+	s->stop_ms = lb_clock_ms();
+	/* Former daemons learn from this that their flows have to end too. */
+	lb_instance_set_state(s->instance, LB_INSTANCE_DRAINS);
+	return lb_leave_begin_stop(s->leave);
+}
+
 void lb_stop_drain(struct lb_service *s)
 {
-	if (s->stop_ms)
-		return;
-	s->stop_ms = lb_clock_ms();
-	if (s->left_ms)
+	s->stop_ms = s->stop_ms ?: lb_clock_ms();
+	if (s->left_ms || s->draining)
 		return;
 	stop_accepting(s);
 	lb_drains_all(lb_backends_drains(s->backends));
@@ -112,11 +122,9 @@ static uint64_t stop_count_sessions(const struct lb_service *s)
 	return __atomic_load_n(&s->limits.fds.sessions, __ATOMIC_RELAXED);
 }
 
-bool lb_stop_leave(struct lb_service *s)
+/* Stops accepting without a drain. False, after a message: no flow could stay in the kernel. */
+static bool stop_prepare_to_leave(struct lb_service *s)
 {
-	const struct timespec step = {.tv_nsec = 5000000};
-	uint64_t until_ms = lb_clock_ms() + LEAVE_MS;
-
 	if (s->graft_table && !*s->graft_report.pins) {
 		lb_warn("no flows can stay in the kernel without BPF pins, so they drain");
 		return false;
@@ -124,6 +132,33 @@ bool lb_stop_leave(struct lb_service *s)
 	__atomic_store_n(&s->draining, true, __ATOMIC_RELAXED);
 	lb_release_listeners(s, NULL, 0);
 	lb_nat_service_close_path(s->nat_service);
+	return true;
+}
+
+bool lb_stop_leave_to_heir(struct lb_service *s)
+{
+	uint64_t flows;
+
+	if (!lb_leave_has_hope(s->leave) || !stop_prepare_to_leave(s))
+		return false;
+	lb_leave_end_bound(s->leave);
+	flows = lb_service_flows(s);
+	if (!flows)
+		return true;
+	lb_release_to_kernel(s);
+	lb_warn("leave: %s not handed over, and not logged: the heir continues them when it gets "
+		"their source, or else the next daemon here; --unload cuts them",
+		LB_COUNTED(flows, "flow"));
+	return true;
+}
+
+bool lb_stop_leave(struct lb_service *s)
+{
+	const struct timespec step = {.tv_nsec = 5000000};
+	uint64_t until_ms = lb_clock_ms() + LEAVE_MS;
+
+	if (!stop_prepare_to_leave(s))
+		return false;
 	while (stop_count_sessions(s) && lb_clock_ms() < until_ms)
 		nanosleep(&step, NULL);
 	if (!s->graft_table || !lb_service_flows(s))
@@ -154,11 +189,13 @@ void lb_stop_free(struct lb_service **ps)
 	lb_exporter_close(&s->exporter);
 	for (size_t i = 0; i < s->rules_count; i++)
 		lb_admission_share_connections(&s->rules[i], NULL, NULL);
+	lb_copies_finish(s->copies);
 	lb_cluster_close(&s->cluster);
 	for (uint32_t i = 0; s->workers && i < s->workers_count; i++)
 		lb_worker_free(&s->workers[i]);
 	free(s->workers);
 	free(s->envs);
+	lb_leave_close(&s->leave);
 	lb_parts_close(s);
 	lb_backends_free(&s->backends);
 	for (size_t i = 0; i < s->rules_count; i++)

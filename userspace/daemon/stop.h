@@ -21,6 +21,17 @@ struct lb_service;
  */
 uint64_t lb_stop_announce(struct lb_service *s);
 /*
+ * Begins the drain time. Returns true if the node has an heir: it then goes on serving while
+ * lb_leave_holds_stop(), and lb_stop_leave_to_heir() or lb_stop_drain() follows.
+ */
+bool lb_stop_leave_cluster(struct lb_service *s);
+/*
+ * Replaces the drain if the heir may still take flows. These stay in the kernel as after
+ * lb_stop_leave(), and all others end. False: there are none or they cannot stay, and nothing has
+ * changed.
+ */
+bool lb_stop_leave_to_heir(struct lb_service *s);
+/*
  * Stops accepting. Flows go on, but idle ones are closed (failover/drain.h). A daemon that is
  * started as this instance may take over. A second call does nothing.
  */

@@ -252,6 +252,19 @@ void lb_backends_begin_checks(struct lb_backends *b)
 	lb_backends_call(b, backends_do_begin_checks, b);
 }
 
+static void backends_do_follow_sources(void *arg)
+{
+	const struct lb_backends *b = arg;
+
+	lb_health_follow_sources(b->env.health);
+}
+
+void lb_backends_follow_sources(struct lb_backends *b)
+{
+	/* If no message can be posted, each check comes at its usual time. */
+	(void)lb_loop_post(b->env.loop, backends_do_follow_sources, b);
+}
+
 struct same_host_change {
 	struct lb_backends *b;
 	struct lb_same_host *same_host;

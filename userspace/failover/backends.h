@@ -81,6 +81,8 @@ int lb_backends_start(struct lb_backends *b, struct lb_same_host *same_host,
  * read: a first result would decide alone, and reset flows that this state protects.
  */
 void lb_backends_begin_checks(struct lb_backends *b);
+/* A floating source has come or gone: backends are checked again, soon. Any thread. */
+void lb_backends_follow_sources(struct lb_backends *b);
 
 /* Changes what lb_backends_start() got as <same_host>. Then nothing uses the old one any more. */
 void lb_backends_set_same_host(struct lb_backends *b, struct lb_same_host *same_host);

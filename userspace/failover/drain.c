@@ -23,7 +23,7 @@
 #define LOOK_MS 500u
 /* Most flows that one lb_drains_end_rule() ends: the main thread waits up to 2 s for them. */
 #define ENDING_MAX 16384u
-/* A flow without a byte for this time is idle; see drain_idle_ns(). */
+/* A flow without a byte for this time is idle; see lb_drain_idle_ns(). */
 #define IDLE_NS 5000000000ull
 
 /* The state of one backend's drain, to which lb_backend.drain points. */
@@ -83,15 +83,11 @@ static uint64_t drain_until_ms(const struct lb_drain *drain)
 	return __atomic_load_n(&drain->until_ms, __ATOMIC_RELAXED);
 }
 
-/*
- * Returns after which time without a byte a flow is idle. When the daemon stops, flows of backends
- * that do not drain have half of timeouts.drain_ms, but at least IDLE_NS.
- */
-static uint64_t drain_idle_ns(const struct lb_drain *drain, uint64_t drain_ms)
+uint64_t lb_drain_idle_ns(uint64_t drain_ms)
 {
 	uint64_t half = drain_ms * 500000;
 
-	return drain || half < IDLE_NS ? IDLE_NS : half;
+	return half < IDLE_NS ? IDLE_NS : half;
 }
 
 static bool drain_is_idle(const struct lb_flow_ref *f, uint64_t idle_ns,
@@ -119,13 +115,18 @@ static bool drain_check(const struct lb_flow_ref *f, struct lb_drain *drain, uin
 	struct lb_flow_snapshot s;
 	bool closed;
 
-	if (!drain_is_idle(f, drain_idle_ns(drain, drain_ms), &s))
+	if (!drain_is_idle(f, lb_drain_idle_ns(drain ? 0 : drain_ms), &s))
 		return false;
 	closed = closes && f->store->ops->close && f->store->ops->close(f, LB_REASON_DRAINED);
 	if (drain)
 		__atomic_fetch_add(closed ? &drain->closed : &drain->idle, 1, __ATOMIC_RELAXED);
 	lb_count(&f->store->account->ends.idle[s.carrier], closed);
 	return closed;
+}
+
+bool lb_drain_close_if_idle(const struct lb_flow_ref *f, uint64_t drain_ms)
+{
+	return drain_check(f, NULL, drain_ms, true);
 }
 
 /*

@@ -76,6 +76,14 @@ void lb_drains_all(struct lb_drains *d);
  */
 bool lb_drains_end_rule(struct lb_drains *d, const struct lb_rule *rule);
 
+/*
+ * Returns after which time without a byte a flow is idle: five seconds, or half of <drain_ms> if
+ * that is more. Only a stop gives the rule's timeouts.drain_ms. Any thread.
+ */
+uint64_t lb_drain_idle_ns(uint64_t drain_ms);
+/* Closes the visited TCP flow <f> if it has been idle that long. True: it has. Its worker. */
+bool lb_drain_close_if_idle(const struct lb_flow_ref *f, uint64_t drain_ms);
+
 /* A rule that the previous daemon had, and this one lacks. */
 struct lb_former_rule {
 	uint32_t hash; /* lb_hash_name() of its name */

@@ -5,6 +5,7 @@
  */
 #include <sys/param.h>
 
+#include "backend/source/source.h"
 #include "balance/sticky.h"
 #include "base/cleanup.h"
 #include "base/log.h"
@@ -16,6 +17,8 @@
 #define PROOF_MS 1000u
 /* An error about a UDP probe comes within this time. ARP reports a missing host after 3 s. */
 #define UDP_PROBE_MS 4000u
+/* Backends learn within this time that a floating source has moved. */
+#define MOVE_MS 1000u
 
 /* <config> is NULL if a probe has failed. */
 static void ejection_log_ejected(const struct lb_rule *rule, const struct lb_backend *b,
@@ -334,6 +337,13 @@ static void ejection_note_failure(struct watched *w, uint64_t client, uint64_t n
 	}
 }
 
+/* A flow that was connecting when its floating source moved fails up to `connect_ms` later. */
+static bool ejection_blames_source(const struct watched *w)
+{
+	return lb_sources_explain_failures(__atomic_load_n(&w->backend->sources, __ATOMIC_ACQUIRE),
+					   w->rule->config->timeouts.connect_ms + MOVE_MS);
+}
+
 static void ejection_on_failures(void *arg)
 {
 	struct watched *w = arg;
@@ -341,10 +351,12 @@ static void ejection_on_failures(void *arg)
 	uint64_t now = health_now_ms(w);
 	LB_AUTO(lb_failures_free) struct lb_failure *all = lb_failures_take(&w->failures);
 	bool own = false; /* a failure that no client can have caused */
+	bool counts;
 
 	if (!w->away && w->check)
 		lb_health_check_doubt(w->check);
-	for (struct lb_failure *f = all; f && !w->away && w->passive.last; f = f->next)
+	counts = !w->away && w->passive.last && !ejection_blames_source(w);
+	for (struct lb_failure *f = all; f && counts; f = f->next)
 		ejection_note_failure(w, f->client, now);
 	for (const struct lb_failure *f = all; f && !own; f = f->next)
 		own = !f->client;

@@ -700,6 +700,11 @@ void lb_health_begin_checks(struct lb_health_service *h)
 	lb_health_checks_release(h->checks);
 }
 
+void lb_health_follow_sources(struct lb_health_service *h)
+{
+	lb_health_checks_follow_sources(h->checks);
+}
+
 void lb_health_free(struct lb_health_service **ph)
 {
 	struct lb_health_service *h = *ph;

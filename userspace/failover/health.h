@@ -39,6 +39,8 @@ struct lb_health_opts {
 int lb_health_new(struct lb_health_service **ret, const struct lb_health_opts *opts);
 /* No backend is checked before this call. The loop's thread. */
 void lb_health_begin_checks(struct lb_health_service *h);
+/* See lb_health_checks_follow_sources(). The loop's thread. */
+void lb_health_follow_sources(struct lb_health_service *h);
 /*
  * Call this when the loop does not run any more. What belongs to a watched backend is freed with
  * the backend. NULL is fine.

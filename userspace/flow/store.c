@@ -65,7 +65,8 @@ void lb_flow_store_cut(struct lb_flow_store *store, struct lb_flows which, enum 
 void lb_flow_snapshot(const struct lb_flow_ref *f, struct lb_flow_snapshot *ret)
 {
 	f->store->ops->snapshot(f, ret);
-	ret->id = lb_flow_id(&ret->client, ret->accept_ns);
+	if (!ret->id)
+		ret->id = lb_flow_id(&ret->client, ret->accept_ns);
 	ret->worker = f->store->worker;
 	ret->rule = f->rule ? f->rule->config->name : "-";
 	ret->of = f->rule && f->rule->of ? f->rule->of->config->name : NULL;

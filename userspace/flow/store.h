@@ -12,6 +12,7 @@
 #include <lb/limits.h>
 
 #include "account/account.h"
+#include "flow/copy.h"
 #include "flow/snapshot.h"
 #include "loop/rota.h"
 
@@ -21,12 +22,13 @@
 #define LB_FLOW_PRICE_OF_LOOK   8u   /* reading a flow's memory */
 #define LB_FLOW_PRICE_OF_ASKING 128u /* a few system calls */
 
-/* What a reload has changed for open flows. */
+/* What has changed for open flows, mostly by a reload. */
 enum lb_flow_change {
 	LB_FLOW_NEW_TIMEOUTS = 1 << 0,
 	LB_FLOW_NEW_BANDWIDTH = 1 << 1,
 	LB_FLOW_NEW_CLIENT_LIMIT = 1 << 2, /* the rule had no `client_connection_limit` */
 	LB_FLOW_NEW_RULES = 1 << 3,        /* any rule, listener or backend may be another one */
+	LB_FLOW_NODE_LEAVES = 1 << 4,      /* only the kernel's flows can go on at another node */
 };
 
 /* The flow that is being visited. */
@@ -102,6 +104,26 @@ struct lb_flow_store_ops {
 	/* Applies <changes>, of which one at least is in <follows>. That may end the flow. */
 	void (*follow)(const struct lb_flow_ref *f, unsigned int changes);
 	unsigned int follows;
+	/*
+	 * These three are for flows that go on at another node (copy.h). copy() describes the flow
+	 * as it is now, and notes that it has been copied. False: it has no copy.
+	 */
+	bool (*copy)(const struct lb_flow_ref *f, struct lb_copy *ret);
+	/*
+	 * Continues another node's flow: it is forwarded, limited, copied, ended and logged here.
+	 * If the store has the flow already, the later numbers count. Returns 0; -EXDEV: try the
+	 * next store of this kind; -EAGAIN: try later; another -errno: the flow is lost, and has
+	 * been reset and logged.
+	 */
+	int (*inherit)(struct lb_flow_store *store, const struct lb_copy *copy);
+	/*
+	 * Removes a flow that another node has now, without a packet, a log line or a call of the
+	 * sink. Returns 0, also for an unknown flow, or -EXDEV or -EAGAIN as above.
+	 */
+	int (*forget)(struct lb_flow_store *store, const struct lb_copy *copy);
+	enum lb_copy_kind copy_kind; /* of these three; 0: they are NULL */
+	/* Whether another node could continue the flow, however young. It changes nothing. */
+	bool (*can_copy)(const struct lb_flow_ref *f);
 	bool is_last; /* flows of other stores move here, so it is visited after those */
 };
 

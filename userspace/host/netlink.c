@@ -18,6 +18,7 @@
 #include <linux/pkt_sched.h>
 #include <linux/rtnetlink.h>
 
+#include "host/assignments.h"
 #include "host/netlink_ask.h"
 
 /* --- interfaces and addresses ----------------------------------------------------------------- */
@@ -182,42 +183,16 @@ struct addresses {
 	void *arg;
 };
 
-static int netlink_on_own_address(const struct nlmsghdr *n, void *arg)
+static void netlink_on_assignment(void *arg, const struct lb_assignment *a)
 {
-	const struct ifaddrmsg *m = mnl_nlmsg_get_payload(n);
 	const struct addresses *to = arg;
-	const struct nlattr *a, *found = NULL;
-	struct lb_addr addr = {.sa.sa_family = m->ifa_family};
 
-	if (n->nlmsg_type != RTM_NEWADDR || (m->ifa_family != AF_INET && m->ifa_family != AF_INET6))
-		return MNL_CB_OK;
-	/* At a point-to-point interface IFA_ADDRESS is the other end. */
-	mnl_attr_for_each(a, n, sizeof(*m))
-	{
-		if (mnl_attr_get_type(a) == IFA_LOCAL ||
-		    (mnl_attr_get_type(a) == IFA_ADDRESS && !found))
-			found = a;
-	}
-	if (!found)
-		return MNL_CB_OK;
-	if (m->ifa_family == AF_INET && mnl_attr_get_payload_len(found) == 4)
-		memcpy(&addr.in4.sin_addr, mnl_attr_get_payload(found), 4);
-	else if (m->ifa_family == AF_INET6 && mnl_attr_get_payload_len(found) == 16)
-		memcpy(&addr.in6.sin6_addr, mnl_attr_get_payload(found), 16);
-	else
-		return MNL_CB_OK;
-	to->fn(to->arg, &addr);
-	return MNL_CB_OK;
+	to->fn(to->arg, &a->addr);
 }
 
 int lb_netlink_addresses(void (*fn)(void *arg, const struct lb_addr *addr), void *arg)
 {
-	struct addresses to = {fn, arg};
-	LB_NETLINK_REQUEST buf[256];
-	struct nlmsghdr *n = lb_netlink_request(buf, RTM_GETADDR, NLM_F_DUMP);
-
-	mnl_nlmsg_put_extra_header(n, sizeof(struct ifaddrmsg));
-	return lb_netlink_dump(NETLINK_ROUTE, n, netlink_on_own_address, NULL, &to);
+	return lb_host_each_assignment(netlink_on_assignment, &(struct addresses){fn, arg});
 }
 
 /* --- filters ---------------------------------------------------------------------------------- */

@@ -34,6 +34,8 @@ struct lb_cluster {
 	struct lb_gossip *gossip;
 	struct lb_limits *limits;
 	struct lb_opinions *opinions;
+	struct lb_gossip_listener shares, health;
+	uint64_t id;
 	struct lb_thread thread;
 	bool bound;
 	/*
@@ -78,9 +80,10 @@ static void cluster_count_member(struct lb_cluster *c, const struct lb_member_vi
 		       strerror(-err));
 }
 
-static void cluster_receive_shares(void *arg, uint64_t id, const uint8_t *bytes, size_t len)
+static void cluster_receive_shares(struct lb_gossip_listener *l, uint64_t id, const uint8_t *bytes,
+				   size_t len)
 {
-	struct lb_cluster *c = arg;
+	struct lb_cluster *c = lb_container_of(l, struct lb_cluster, shares);
 
 	lb_limits_receive(c->limits, id, bytes, len, cluster_now_us());
 }
@@ -92,9 +95,10 @@ static void cluster_send_shares(void *arg, uint64_t id, const uint8_t *bytes, si
 	lb_gossip_say(c->gossip, id, LB_WIRE_SHARES, bytes, len);
 }
 
-static void cluster_receive_health(void *arg, uint64_t id, const uint8_t *bytes, size_t len)
+static void cluster_receive_health(struct lb_gossip_listener *l, uint64_t id, const uint8_t *bytes,
+				   size_t len)
 {
-	struct lb_cluster *c = arg;
+	struct lb_cluster *c = lb_container_of(l, struct lb_cluster, health);
 
 	lb_opinions_receive(c->opinions, id, bytes, len, lb_clock_ms());
 }
@@ -325,8 +329,6 @@ static int cluster_open_gossip(struct lb_cluster *c, const struct lb_config *con
 		.changed = cluster_on_member,
 		.clock = cluster_on_clock,
 		.twin = cluster_on_twin,
-		.shares = cluster_receive_shares,
-		.health = cluster_receive_health,
 		.arg = c,
 	};
 	int err = cluster_open_limits(c, opts.name);
@@ -336,12 +338,19 @@ static int cluster_open_gossip(struct lb_cluster *c, const struct lb_config *con
 		return err;
 	}
 	err = lb_gossip_open(&c->gossip, &opts, why);
-	if (err)
+	if (err) {
 		lb_err("cluster: %s", why);
-	else if (!c->config->key_file)
+		return err;
+	}
+	c->id = lb_wire_id(opts.name);
+	c->shares.receive = cluster_receive_shares;
+	c->health.receive = cluster_receive_health;
+	lb_gossip_listen(c->gossip, LB_WIRE_SHARES, &c->shares);
+	lb_gossip_listen(c->gossip, LB_WIRE_HEALTH, &c->health);
+	if (!c->config->key_file)
 		lb_warn("cluster: insecure: every host that reaches the port can join and send "
 			"anything");
-	return err;
+	return 0;
 }
 
 static int cluster_bind_port(struct lb_cluster *c)
@@ -496,6 +505,16 @@ const char *lb_cluster_key_file(const struct lb_cluster *c)
 struct lb_gossip *lb_cluster_gossip(const struct lb_cluster *c)
 {
 	return c->gossip;
+}
+
+struct lb_loop *lb_cluster_loop(const struct lb_cluster *c)
+{
+	return c->loop;
+}
+
+uint64_t lb_cluster_id(const struct lb_cluster *c)
+{
+	return c->id;
 }
 
 struct lb_opinions *lb_cluster_opinions(const struct lb_cluster *c)

@@ -50,6 +50,9 @@ uint32_t lb_cluster_config_hash(const struct lb_config *config);
 const char *lb_cluster_key_file(const struct lb_cluster *c);
 /* <c> must not be NULL. Any thread. */
 struct lb_gossip *lb_cluster_gossip(const struct lb_cluster *c);
+/* The event loop of the cluster's thread, and this node's id. <c> must not be NULL. */
+struct lb_loop *lb_cluster_loop(const struct lb_cluster *c);
+uint64_t lb_cluster_id(const struct lb_cluster *c);
 /* Returns NULL when <c> is NULL. */
 struct lb_limits *lb_cluster_limits(const struct lb_cluster *c);
 /* Returns NULL when <c> is NULL. */

@@ -17,6 +17,7 @@
 #include "config/hidden.h"
 #include "config/probe.h"
 #include "config/schema/schema.h"
+#include "config/shared.h"
 #include "config/sni_routes.h"
 
 #define PATH_BYTES 512
@@ -78,6 +79,9 @@ static const char *const live[] = {
 static const char *const live_at_top[] = {
 	"log",        "access_log", "acceleration", "shutdown_delay_ms",
 	"graft.hook", "admin.page", "health_ports"};
+
+/* These two may change while the node shares addresses before and after: see config/shared.h. */
+static const char *const live_while_shared[] = {"cluster.addresses", "cluster.heir"};
 
 struct walk {
 	lb_difference_fn tell;
@@ -614,8 +618,19 @@ static void difference_walk_top_key(struct walk *w, const struct lb_schema_key *
 
 	snprintf(path, sizeof(path), "%s%s%s", prefix, *prefix ? "." : "", key->name);
 	may = difference_is_one_of(path, live_at_top, LB_ARRAY_SIZE(live_at_top));
+	if (difference_is_one_of(path, live_while_shared, LB_ARRAY_SIZE(live_while_shared))) {
+		may = lb_config_shares_addresses(w->is);
+		first = was;
+	}
 	w->kind = may ? LB_DIFFERENCE_CHANGED : LB_DIFFERENCE_RESTART;
 	difference_walk_key(w, key, prefix, may ? was : first, is);
+}
+
+/* Whether a reload applies only some keys of the block <name>. */
+static bool difference_is_partly_live(const struct walk *w, const char *name)
+{
+	return !strcmp(name, "graft") || !strcmp(name, "admin") ||
+	       (!strcmp(name, "cluster") && lb_config_shares_addresses(w->was));
 }
 
 int lb_difference_find(const struct lb_config *first, const struct lb_config *was,
@@ -626,8 +641,7 @@ int lb_difference_find(const struct lb_config *first, const struct lb_config *wa
 	for (size_t i = 0; i < lb_schema_root.count; i++) {
 		const struct lb_schema_key *key = &lb_schema_root.keys[i];
 
-		/* A reload applies only some keys of these two blocks. */
-		if (!strcmp(key->name, "graft") || !strcmp(key->name, "admin"))
+		if (difference_is_partly_live(&w, key->name))
 			for (size_t k = 0; k < key->block->count; k++)
 				difference_walk_top_key(&w, &key->block->keys[k], key->name,
 							(const char *)first + key->offset,

@@ -22,15 +22,21 @@ struct lb_bans;
 struct lb_buckets;
 struct lb_saved_changes;
 struct lb_cluster;
+struct lb_copies;
 struct lb_edit_queue;
 struct lb_xdp_hook;
 struct lb_exporter;
+struct lb_floating;
 struct lb_grafts;
 struct lb_instance;
+struct lb_keepers;
+struct lb_leave;
 struct lb_tls_secrets;
+struct lb_passing;
 struct lb_port_pool;
 struct lb_ranges_service;
 struct lb_rendezvous;
+struct lb_setup;
 struct lb_sockmap_slots;
 struct lb_steer;
 struct lb_udp_store;
@@ -105,6 +111,12 @@ struct lb_service {
 	struct lb_saved_changes *changes;
 	struct lb_edit_queue *edit_queue;
 	struct lb_cluster *cluster;   /* NULL: the cluster is not enabled */
+	struct lb_passing *passing;   /* NULL: there are no `cluster.addresses` */
+	struct lb_copies *copies;     /* NULL: the same */
+	struct lb_floating *floating; /* NULL: the same */
+	struct lb_leave *leave;       /* NULL: the same */
+	struct lb_keepers *keepers;   /* NULL: the same */
+	struct lb_setup *setup;       /* NULL: the same */
 	struct lb_exporter *exporter; /* NULL: metrics are not enabled, or not yet */
 	bool exporter_waits;          /* another daemon has the metrics address */
 	struct lb_admin *admin;       /* NULL: the admin socket is not enabled */
@@ -136,12 +148,15 @@ struct lb_service {
 	/* --- the state of the process --- */
 	uint64_t start_ms;
 	bool up;       /* atomic: the service has come up */
+	bool replaces; /* atomic: it has committed a takeover, which is a moment before <up> */
 	bool leaving;  /* atomic: the service will drain soon */
 	bool draining; /* atomic: the service drains */
 	/* When the drain of a stop began, and when the flows were left to the next daemon; or 0. */
 	uint64_t stop_ms, left_ms;
+	uint64_t settled_until_ms; /* atomic: see lb_ready_assume_settled() */
 
 	/* --- the daemon that this one has taken over from --- */
+	bool takes_over; /* there is one, or was */
 	/*
 	 * Counters of the previous daemon, by index of the rule, under <lock>; NULL: there was no
 	 * such daemon.

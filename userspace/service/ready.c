@@ -6,7 +6,14 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/clock.h"
+#include "copies/copies.h"
+#include "passing/passing.h"
 #include "service/internal.h"
+#include "service/leave.h"
+
+/* After a takeover, the parts have this long to learn again what the previous daemon knew. */
+#define SETTLE_MS 10000u
 
 /* The backends of a rule, each counted once. */
 struct ready_tally {
@@ -75,13 +82,66 @@ static int ready_check_backends(const struct lb_service *s, const struct lb_rule
 	return -EAGAIN;
 }
 
-static int ready_check_daemon(const struct lb_service *s, char *why)
+static int ready_refuse(char *why, const char *text)
 {
-	if (lb_service_is_ready(s))
-		return 0;
-	(void)snprintf(why, LB_READY_WHY_MAX,
-		       "not ready: the daemon is starting, or was told to stop");
+	(void)snprintf(why, LB_READY_WHY_MAX, "%s", text);
 	return -EAGAIN;
+}
+
+/* Whether this node could serve clients of the shared addresses as it should. */
+static int ready_check_cluster(struct lb_service *s, char *why)
+{
+	char missing[LB_ADDR_STR_MAX];
+
+	if (!lb_passing_is_ready(s->passing))
+		return ready_refuse(why, "not ready: this node has yet to hear of its peers");
+	if (!lb_copies_has_sources(s->copies, missing, sizeof(missing))) {
+		(void)snprintf(why, LB_READY_WHY_MAX,
+			       "not ready: this node lacks its source %s, or the flows of it",
+			       missing);
+		return -EAGAIN;
+	}
+	return 0;
+}
+
+bool lb_ready_is_settled(struct lb_service *s)
+{
+	char why[LB_READY_WHY_MAX];
+
+	return !ready_check_cluster(s, why) ||
+	       lb_clock_ms() < __atomic_load_n(&s->settled_until_ms, __ATOMIC_RELAXED);
+}
+
+void lb_ready_assume_settled(struct lb_service *s)
+{
+	__atomic_store_n(&s->settled_until_ms, lb_clock_ms() + SETTLE_MS, __ATOMIC_RELAXED);
+}
+
+static int ready_check_daemon(struct lb_service *s, char *why)
+{
+	/* Clients wait in the backlogs while a daemon that has taken over ends its start. */
+	bool replaces = __atomic_load_n(&s->replaces, __ATOMIC_ACQUIRE) &&
+			!__atomic_load_n(&s->up, __ATOMIC_ACQUIRE);
+
+	if (!replaces && !lb_service_is_ready(s))
+		return ready_refuse(why, "not ready: the daemon is starting, or was told to stop");
+	if (lb_leave_phase(s->leave))
+		return ready_refuse(why, "not ready: this node leaves; `lbctl rejoin` undoes that");
+	if (!ready_check_cluster(s, why))
+		__atomic_store_n(&s->settled_until_ms, 0, __ATOMIC_RELAXED);
+	else if (lb_clock_ms() >= __atomic_load_n(&s->settled_until_ms, __ATOMIC_RELAXED))
+		return -EAGAIN;
+	return 0;
+}
+
+int lb_ready_check_sources(struct lb_service *s, char why[LB_READY_WHY_MAX])
+{
+	lb_leave_note_probe(s->leave);
+	if (lb_leave_phase(s->leave) == LB_LEAVE_RELEASING)
+		return ready_refuse(why, "no sources: this node leaves");
+	if (!lb_copies_may_hold(s->copies))
+		return ready_refuse(why, "no sources: this node does not have its copies yet");
+	return 0;
 }
 
 int lb_ready_check(struct lb_service *s, const char *name, char why[LB_READY_WHY_MAX])
@@ -183,9 +243,11 @@ static void ready_set_answer(struct lb_ready_answer *answer, uint32_t status, co
 void lb_ready_answer(struct lb_service *s, const struct lb_addr *addr, const char *path,
 		     struct lb_ready_answer *ret)
 {
+	char why[LB_READY_WHY_MAX];
 	/* The last requests after an upgrade must not fail: the successor serves the rules. */
-	bool serves = lb_service_is_alive(s) &&
-		      (lb_service_is_ready(s) || __atomic_load_n(&s->successor, __ATOMIC_ACQUIRE));
+	bool serves =
+		lb_service_is_alive(s) && (!ready_check_daemon(s, why) ||
+					   (lb_service_successor(s) && !lb_leave_phase(s->leave)));
 	const struct lb_health_port_config *port;
 	const struct lb_health_path_config *entry;
 

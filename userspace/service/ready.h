@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Decides whether this node should get new clients: the answer of /readyz, of `lbctl ready` and of
- * `health_ports`.
+ * `health_ports`. It also answers /sourcez.
  */
 #ifndef LB_SERVICE_READY_H
 #define LB_SERVICE_READY_H
@@ -19,6 +19,19 @@
  * name, or -EAGAIN. Any thread but a worker's; the service is not held.
  */
 int lb_ready_check(struct lb_service *s, const char *name, char why[LB_READY_WHY_MAX]);
+
+/*
+ * Tests whether this node may hold floating sources. Backends play no part in that. Returns 0 for
+ * yes, or -EAGAIN with a sentence in <why>. Any thread.
+ */
+int lb_ready_check_sources(struct lb_service *s, char why[LB_READY_WHY_MAX]);
+
+/*
+ * Whether this node knows its peers and has its sources. A new daemon needs a moment to find that
+ * out, and an upgrade must move no address. So it assumes what the previous daemon has said.
+ */
+bool lb_ready_is_settled(struct lb_service *s);
+void lb_ready_assume_settled(struct lb_service *s);
 
 /* What a client of a health port gets. */
 struct lb_ready_answer {

@@ -18,6 +18,7 @@
 #include "base/log.h"
 #include "base/plural.h"
 #include "cluster/limits.h"
+#include "config/shared.h"
 #include "failover/backends.h"
 #include "flow/visit.h"
 #include "service/access_log.h"
@@ -389,7 +390,7 @@ static int reload_load(struct lb_service *s, const struct lb_config_origin *orig
 	if (err)
 		return err;
 	p.fresh = p.ref->config;
-	err = reload_compare(s, p.fresh, &t);
+	err = reload_compare(s, p.fresh, &t) ?: lb_config_keep_sharing(p.ref->config, s->config);
 	err = err ?: lb_sources_check(p.fresh) ?: lb_parts_prepare(s, p.fresh);
 	if (err)
 		return err;

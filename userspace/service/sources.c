@@ -8,6 +8,7 @@
 
 #include "base/cleanup.h"
 #include "base/log.h"
+#include "config/shared.h"
 #include "host/route.h"
 #include "service/difference.h"
 
@@ -21,7 +22,7 @@ static int sources_bind(const struct lb_addr *addr)
 
 /* <backend>: the backend that has these addresses; NULL: the rule has them. */
 static int sources_check_list(const char *rule, const char *backend, const struct lb_addr *all,
-			      size_t count)
+			      size_t count, bool floating)
 {
 	const char *of = backend ? ", backend " : "", *name = backend ? backend : "";
 	char addr[LB_ADDR_STR_MAX];
@@ -30,6 +31,8 @@ static int sources_check_list(const char *rule, const char *backend, const struc
 	for (size_t i = 0; i < count; i++) {
 		int one = sources_bind(&all[i]);
 
+		if (floating && (!one || one == -EADDRNOTAVAIL))
+			continue;
 		lb_addr_format_host(&all[i], addr);
 		if (one == -EADDRNOTAVAIL)
 			lb_err("rule %s%s%s: source %s is no address of this host; for one that "
@@ -49,6 +52,7 @@ static int sources_check_list(const char *rule, const char *backend, const struc
 
 int lb_sources_check(const struct lb_config *config)
 {
+	const bool floating = lb_config_has_heir(config);
 	int err = 0;
 
 	for (size_t i = 0; i < lb_config_all_count(config); i++) {
@@ -57,13 +61,14 @@ int lb_sources_check(const struct lb_config *config)
 		int one = rule->of && lb_difference_is_same(rule, rule->of, "source")
 				  ? 0
 				  : sources_check_list(rule->name, NULL, rule->source,
-						       rule->source_count);
+						       rule->source_count, floating);
 
 		err = err ? err : one;
 		for (size_t j = 0; j < rule->backends_count; j++) {
 			const struct lb_backend_config *b = &rule->backends[j];
 
-			one = sources_check_list(rule->name, b->addr, b->source, b->source_count);
+			one = sources_check_list(rule->name, b->addr, b->source, b->source_count,
+						 floating);
 			err = err ? err : one;
 		}
 	}

@@ -5,8 +5,10 @@
 #include <errno.h>
 #include <string.h>
 
+#include "balance/sticky_news.h"
 #include "base/cleanup.h"
 #include "base/log.h"
+#include "config/shared.h"
 #include "rule/sticky.h"
 #include "service/internal.h"
 
@@ -25,6 +27,8 @@ static int sticky_tables_add(struct lb_service *s, const char *name, enum lb_has
 
 	if (err)
 		return err;
+	if (lb_config_shares_addresses(s->config))
+		lb_sticky_join_cluster(e->table);
 	memcpy(e->name, name, strlen(name) + 1);
 	e->naming = naming;
 	e->next = s->sticky_tables;

@@ -13,6 +13,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "udp/client_port.h"
+#include "udp/copy/copy.h"
 #include "udp/evict.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
@@ -157,14 +158,22 @@ static const struct lb_rule *adopt_find_rule(const struct adopt *a, const struct
 	return NULL;
 }
 
-/* Returns what lb.yaml calls the backend of <f>, whose name may have lost the address; or NULL. */
-static const char *adopt_backend_name(const struct lb_rule_config *rule,
-				      const struct lb_udp_flow *f)
+/* Returns what lb.yaml calls a backend, whose name may have lost the address; or NULL. */
+static const char *adopt_backend_name(const struct lb_rule_config *rule, uint32_t backend_hash)
 {
 	for (size_t i = 0; i < rule->backends_count; i++)
-		if (lb_hash_name(rule->backends[i].addr) == f->backend_hash)
+		if (lb_hash_name(rule->backends[i].addr) == backend_hash)
 			return rule->backends[i].addr;
 	return NULL;
+}
+
+struct lb_backend *lb_udp_adopt_backend(const struct lb_rule *rule, uint32_t backend_hash,
+					const struct lb_addr *addr)
+{
+	const char *name = adopt_backend_name(rule->config, backend_hash);
+	char text[LB_ADDR_STR_MAX];
+
+	return lb_pool_adopt(rule->pool, rule->config, name ?: lb_addr_format(addr, text), addr);
 }
 
 static const struct owner *adopt_owner_of(struct adopt *a, const struct lb_udp_flow *f)
@@ -176,7 +185,6 @@ static const struct owner *adopt_owner_of(struct adopt *a, const struct lb_udp_f
 	uint64_t hash =
 		lb_hash_mix(lb_udp_pair(key->peer[3], key->peer_port ^ f->rule) ^ (uintptr_t)l);
 	struct owner *o = &a->owners[hash % OWNERS];
-	char name[LB_ADDR_STR_MAX];
 
 	if (o->known && o->listener == l && o->hash == f->rule && lb_addr_equal(&o->addr, &addr))
 		return o;
@@ -184,22 +192,17 @@ static const struct owner *adopt_owner_of(struct adopt *a, const struct lb_udp_f
 	*o = (struct owner){.known = true, .listener = l, .hash = f->rule, .addr = addr};
 	o->rule = adopt_find_rule(a, o);
 	if (o->rule)
-		o->backend = lb_pool_adopt(o->rule->pool, o->rule->config,
-					   adopt_backend_name(o->rule->config, f)
-						   ?: lb_addr_format(&addr, name),
-					   &addr);
+		o->backend = lb_udp_adopt_backend(o->rule, f->backend_hash, &addr);
 	return o;
 }
 
 /* --- entries ---------------------------------------------------------------------------------- */
 
-/* Counts the flow of <e> wherever begin.c would have, whatever the limits are. */
-static void adopt_enter(struct lb_udp_entry *e, const struct owner *o)
+void lb_udp_adopt_enter(struct lb_udp_entry *e, struct lb_backend *backend)
 {
 	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
 
-	e->rule = o->rule;
-	lb_slots_adopt_all(&e->slots, o->backend, &client);
+	lb_slots_adopt_all(&e->slots, backend, &client);
 	lb_udp_offload_follow_rule(e);
 	lb_udp_offload_note_path(e, false);
 	lb_account_open(e->udp->opts.account, e->rule, 1);
@@ -230,7 +233,9 @@ static bool adopt_open_flow(struct adopt *a, struct lb_udp_entry *e)
 		lb_udp_end_orphan(e);
 		return false;
 	}
-	adopt_enter(e, o);
+	e->rule = o->rule;
+	lb_udp_adopt_enter(e, o->backend);
+	lb_udp_copy_adopt(e);
 	if (adopt_must_end(e, &reason)) {
 		lb_udp_end(e, reason, 0);
 		return false;
@@ -256,13 +261,18 @@ static struct lb_udp *adopt_reader_of(const struct lb_udp *home, uint16_t port)
 }
 
 /* A flow goes to the reader of its port if it may, so its answers need no letter. */
+struct lb_udp *lb_udp_shard_for(struct lb_udp *home, uint16_t port)
+{
+	return home->common->home_listeners ? home : adopt_reader_of(home, port);
+}
+
 static struct lb_udp *adopt_keeper_of(struct lb_udp *home, const struct lb_udp_flow *f)
 {
 	const struct lb_addr own = lb_udp_own_of(f);
 
-	if (home->common->home_listeners || f->from_client || !lb_udp_listener_at(home, &own))
+	if (f->from_client || !lb_udp_listener_at(home, &own))
 		return home;
-	return adopt_reader_of(home, ntohs(f->side[LB_LEG_BACKEND].key.own_port));
+	return lb_udp_shard_for(home, ntohs(f->side[LB_LEG_BACKEND].key.own_port));
 }
 
 static void adopt_entry(struct adopt *a, uint32_t entry)

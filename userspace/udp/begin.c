@@ -15,6 +15,7 @@
 #include "limits/rate_limit.h"
 #include "rule/refusal.h"
 #include "udp/client_port.h"
+#include "udp/copy/copy.h"
 #include "udp/evict.h"
 #include "udp/lane.h"
 #include "udp/nat/prepare.h"
@@ -34,6 +35,7 @@ struct begin {
 	struct lb_udp_entry *entry;
 	enum lb_reason reason; /* why it has not got further */
 	struct lb_udp *onward; /* the shard that has to go on with it */
+	bool is_late;          /* its flow has just gone to another node */
 };
 
 static bool begin_refuse(struct begin *b, enum lb_reason reason)
@@ -266,6 +268,15 @@ static struct lb_udp_key begin_key(const struct begin *b)
 	return key;
 }
 
+struct lb_udp_entry *lb_udp_entry_find_room(struct lb_udp *u)
+{
+	struct lb_udp_entry *e = lb_udp_entry_take(u);
+
+	if (!e && lb_udp_withdraw(u))
+		e = lb_udp_entry_take(u);
+	return e ?: lb_udp_evict_for_entry(u);
+}
+
 /* Gives b->entry a backend and both keys. Its flow is not OPEN yet. */
 static bool begin_fill(struct begin *b)
 {
@@ -274,11 +285,7 @@ static bool begin_fill(struct begin *b)
 	const struct lb_addr *client = &b->client->addr;
 	struct lb_udp_flow *f;
 
-	b->entry = lb_udp_entry_take(b->udp);
-	if (!b->entry && lb_udp_withdraw(b->udp))
-		b->entry = lb_udp_entry_take(b->udp);
-	if (!b->entry)
-		b->entry = lb_udp_evict_for_entry(b->udp);
+	b->entry = lb_udp_entry_find_room(b->udp);
 	if (!b->entry)
 		return !begin_finds_room_elsewhere(b, NULL) && begin_refuse(b, LB_REASON_FULL);
 	if (!begin_find_backend(b))
@@ -313,7 +320,9 @@ static struct lb_udp_entry *begin_open(struct begin *b, struct lb_udp_history **
 
 static void begin_count(struct begin *b)
 {
-	lb_count(&lb_account_of(b->udp->opts.account, b->rule)->connections, 1);
+	const struct lb_addr own = lb_udp_key_own(&b->client->key);
+
+	lb_account_client(b->udp->opts.account, b->rule, &own);
 	lb_account_open(b->udp->opts.account, b->rule, 1);
 }
 
@@ -348,7 +357,7 @@ static void begin_give_up(struct begin *b)
 	if (b->entry)
 		lb_udp_entry_give_back(b->entry);
 	lb_slots_release(&b->slots, &c->addr);
-	if (b->onward)
+	if (b->onward || b->is_late)
 		return;
 	lb_udp_warn_refused(b->udp, c->rule, b->reason);
 	begin_count(b);
@@ -378,7 +387,8 @@ static bool begin_look(struct begin *b, struct lb_udp_entry **ret)
 
 	if (!b->rule->config->udp.per_datagram) {
 		*ret = begin_find(b, &b->client->key);
-		return *ret || (!b->onward && begin_is_allowed(b));
+		b->is_late = !*ret && lb_udp_is_forgotten(b->udp, &b->client->key);
+		return *ret || (!b->onward && !b->is_late && begin_is_allowed(b));
 	}
 	if (b->udp != b->udp->home)
 		return begin_pass_on(b, b->udp->home);

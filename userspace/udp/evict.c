@@ -50,7 +50,7 @@ static uint64_t evict_read(const __u64 *shared)
 	return __atomic_load_n(shared, __ATOMIC_RELAXED);
 }
 
-static bool evict_is_single_exchange(const struct lb_udp_flow *f)
+bool lb_udp_is_single_exchange(const struct lb_udp_flow *f)
 {
 	uint64_t questions = evict_read(&f->side[LB_LEG_CLIENT].datagrams);
 	uint64_t answers = evict_read(&f->side[LB_LEG_BACKEND].datagrams);
@@ -68,7 +68,7 @@ static bool evict_is_allowed(const struct lb_udp_entry *e)
 	uint64_t silent_ms = UNANSWERED_MS;
 
 	/* A flow that counts its answers is open because one is missing. */
-	if (f->answers || !evict_is_single_exchange(f))
+	if (f->answers || !lb_udp_is_single_exchange(f))
 		return false;
 	if (!e->rule->config->udp.answers || evict_read(&f->side[LB_LEG_BACKEND].datagrams) ==
 						     evict_read(&f->side[LB_LEG_CLIENT].datagrams))

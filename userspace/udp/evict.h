@@ -14,6 +14,8 @@ int lb_udp_evict_new(struct lb_udp *u);
 /* Does nothing without u->evict. */
 void lb_udp_evict_free(struct lb_udp *u);
 
+/* Whether <f> has had one question, or two together, and no more answers than that. */
+bool lb_udp_is_single_exchange(const struct lb_udp_flow *f);
 /* Call this about once a second for each open flow. */
 void lb_udp_evict_visit(struct lb_udp_entry *e);
 /* Queues the flows of an earlier daemon, before their first visit. */

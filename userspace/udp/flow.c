@@ -10,6 +10,7 @@
 #include "base/cleanup.h"
 #include "rule/paths.h"
 #include "udp/client_port.h"
+#include "udp/copy/copy.h"
 #include "udp/evict.h"
 #include "udp/internal.h"
 #include "udp/keep_tracked.h"
@@ -46,6 +47,11 @@ struct lb_addr lb_udp_own_of(const struct lb_udp_flow *f)
 static uint64_t flow_read(const __u64 *shared)
 {
 	return __atomic_load_n(shared, __ATOMIC_RELAXED);
+}
+
+uint64_t lb_udp_begin_ns(const struct lb_udp_flow *f)
+{
+	return f->begin_ns - f->earlier_ms * NS_PER_MS;
 }
 
 uint64_t lb_udp_last_ns(const struct lb_udp_flow *f)
@@ -98,7 +104,11 @@ struct lb_udp_entry *lb_udp_entry_take(struct lb_udp *u)
 {
 	uint32_t entry = flow_take_number(u);
 
-	return entry == LB_UDP_NO_ENTRY ? NULL : lb_udp_entry_init(u, entry);
+	if (entry == LB_UDP_NO_ENTRY)
+		return NULL;
+	/* A late datagram of its last flow may have been counted after the entry was given back. */
+	lb_udp_clear(&u->opts.table.flows[entry]);
+	return lb_udp_entry_init(u, entry);
 }
 
 void lb_udp_entry_set_free(struct lb_udp_entry *e)
@@ -179,9 +189,11 @@ static void flow_rest(struct lb_udp_entry *e, uint64_t rest_ms)
 {
 	struct lb_udp_flow *f = lb_udp_flow_of(e);
 
+	lb_udp_copy_end(e);
 	f->rest_until_ns = lb_loop_now_ns(e->udp->loop) + rest_ms * NS_PER_MS;
 	lb_udp_set_stage(f, LB_UDP_RESTING);
 	lb_udp_table_unlink(&e->udp->opts.table, LB_LEG_CLIENT, lb_udp_number(e));
+	lb_udp_table_note(&e->udp->opts.table, lb_udp_number(e));
 	lb_timer_start(e->udp->loop, &e->timer, rest_ms + 1);
 }
 
@@ -192,10 +204,12 @@ void lb_udp_rest(struct lb_udp_entry *e)
 	lb_udp_unwatch(e);
 }
 
-static void flow_record_end(const struct lb_udp_entry *e, const struct lb_addr *client,
-			    enum lb_reason reason, int error)
+/* <begin_ns> is what lb_udp_begin_ns() has said before the rest. */
+static void flow_record_end(const struct lb_udp_entry *e, uint64_t begin_ns, enum lb_reason reason,
+			    int error)
 {
 	const struct lb_udp_flow *f = lb_udp_flow_of(e);
+	const struct lb_addr client = lb_udp_client_of(f);
 	uint64_t now_ns = lb_loop_now_ns(e->udp->loop);
 	uint64_t end_ns = reason == LB_REASON_DONE ? lb_udp_last_ns(f) : now_ns;
 	const struct lb_addr peer = lb_udp_key_peer(&f->side[LB_LEG_BACKEND].key);
@@ -203,7 +217,7 @@ static void flow_record_end(const struct lb_udp_entry *e, const struct lb_addr *
 	const struct lb_flow_record r = {
 		.udp = true,
 		.unawaited = e->unawaited,
-		.client = client,
+		.client = &client,
 		.listener = &own,
 		.peer = &peer,
 		.carrier = e->carrier,
@@ -213,13 +227,13 @@ static void flow_record_end(const struct lb_udp_entry *e, const struct lb_addr *
 		.error = error,
 		.bytes = {f->counted_bytes[0], f->counted_bytes[1]},
 		.datagrams = {f->counted_datagrams[0], f->counted_datagrams[1]},
-		.duration_ms = flow_between(f->begin_ns, end_ns) / NS_PER_MS,
+		.duration_ms = (MAX(f->begin_ns, end_ns) - begin_ns) / NS_PER_MS,
 		.ago_ms = flow_between(end_ns, now_ns) / NS_PER_MS,
 		.answered = e->answered,
 		.first_byte_us = flow_first_answer_us(f),
 		.tries = e->history ? e->history->tries + 1 : 1,
 		.failed_tries = e->history ? e->history->failed : NULL,
-		.id = lb_flow_id(client, f->begin_ns),
+		.id = lb_udp_id(e),
 	};
 
 	lb_account_end(e->udp->opts.account, e->rule, e->backend, &r);
@@ -235,38 +249,48 @@ static bool flow_has_retry(const struct lb_udp_entry *e, enum lb_reason reason)
 	       !e->socket && e->rule->config->redispatch && e->rule->config->retries;
 }
 
-void lb_udp_end(struct lb_udp_entry *e, enum lb_reason reason, int error)
+void lb_udp_release(struct lb_udp_entry *e)
 {
 	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
 
-	e->has_retry = flow_has_retry(e, reason);
-	lb_udp_rest(e);
-	flow_record_end(e, &client, reason, error);
 	lb_slots_release(&e->slots, &client);
 	lb_udp_history_free(&e->history);
 	e->rule = NULL;
 }
 
+void lb_udp_end(struct lb_udp_entry *e, enum lb_reason reason, int error)
+{
+	uint64_t begin_ns = lb_udp_begin_ns(lb_udp_flow_of(e));
+
+	e->has_retry = flow_has_retry(e, reason);
+	lb_udp_rest(e);
+	flow_record_end(e, begin_ns, reason, error);
+	lb_udp_release(e);
+}
+
 void lb_udp_end_orphan(struct lb_udp_entry *e)
 {
 	struct lb_udp_flow *f = lb_udp_flow_of(e);
-	const struct lb_addr client = lb_udp_client_of(f);
+	uint64_t begin_ns = lb_udp_begin_ns(f);
 
 	flow_rest(e, ORPHAN_REST_MS);
 	for (unsigned int d = 0; d < 2; d++) {
 		f->counted_bytes[d] = flow_read(&f->side[d].bytes);
 		f->counted_datagrams[d] = flow_read(&f->side[d].datagrams);
 	}
-	flow_record_end(e, &client, LB_REASON_DRAINED, 0);
+	flow_record_end(e, begin_ns, LB_REASON_DRAINED, 0);
 }
 
 /* --- visits ----------------------------------------------------------------------------------- */
 
-/* The milliseconds that are left of <limit_ms>, which began at <since_ns>. A limit of 0 is none. */
-static uint64_t flow_left_ms(const struct lb_udp_entry *e, uint64_t since_ns, uint64_t limit_ms)
+static uint64_t flow_ms_since(const struct lb_udp_entry *e, uint64_t ns)
 {
-	uint64_t over_ms = flow_between(since_ns, lb_loop_now_ns(e->udp->loop)) / NS_PER_MS;
+	return flow_between(ns, lb_loop_now_ns(e->udp->loop)) / NS_PER_MS;
+}
 
+/* The milliseconds that are left of <limit_ms>. A limit of 0 is none. */
+static uint64_t flow_left_ms(uint64_t over_ms, uint64_t limit_ms)
+{
 	return limit_ms ? limit_ms - MIN(over_ms, limit_ms) : UINT64_MAX;
 }
 
@@ -275,8 +299,10 @@ static uint64_t flow_next_visit_ms(const struct lb_udp_entry *e, enum lb_reason 
 {
 	const struct lb_rule_config *config = e->rule->config;
 	const struct lb_udp_flow *f = lb_udp_flow_of(e);
-	uint64_t idle_ms = flow_left_ms(e, lb_udp_last_ns(f), config->timeouts.idle_ms);
-	uint64_t life_ms = flow_left_ms(e, f->begin_ns, config->timeouts.max_lifetime_ms);
+	uint64_t idle_ms =
+		flow_left_ms(flow_ms_since(e, lb_udp_last_ns(f)), config->timeouts.idle_ms);
+	uint64_t life_ms = flow_left_ms(flow_ms_since(e, f->begin_ns) + f->earlier_ms,
+					config->timeouts.max_lifetime_ms);
 
 	*reason = LB_REASON_DONE;
 	if (lb_udp_stage_of(lb_udp_state(f)) == LB_UDP_ANSWERED)
@@ -288,11 +314,37 @@ static uint64_t flow_next_visit_ms(const struct lb_udp_entry *e, enum lb_reason 
 	return MIN(MIN(idle_ms, life_ms), VISIT_MS);
 }
 
+static void flow_visit_again(struct lb_udp_entry *e, uint64_t ms)
+{
+	lb_udp_evict_visit(e);
+	lb_udp_copy_visit(e);
+	if (ms == VISIT_MS)
+		ms -= lb_loop_now_ms(e->udp->loop) % GRID_MS;
+	lb_timer_start(e->udp->loop, &e->timer, ms);
+}
+
+static void flow_visit_parked(struct lb_udp_entry *e)
+{
+	if (lb_udp_park_is_over(e)) {
+		lb_udp_end(e, LB_REASON_NO_SOURCE, 0);
+		return;
+	}
+	lb_udp_account(e);
+	flow_visit_again(e, VISIT_MS);
+}
+
 static void flow_visit(struct lb_udp_entry *e)
 {
 	enum lb_reason reason;
 	uint64_t ms = flow_next_visit_ms(e, &reason);
 
+	if (lb_udp_park(e, ms ? LB_UDP_LOOK_LATELY : LB_UDP_LOOK_NOW)) {
+		flow_visit_parked(e);
+		return;
+	}
+	/* Its source has just returned, and that has put off this visit. */
+	if (e->timer.armed)
+		return;
 	if (!ms && reason == LB_REASON_IDLE)
 		lb_udp_timed_out(e);
 	if (ms && e->port && lb_server_port_is_local(e->port->number, true)) {
@@ -309,10 +361,7 @@ static void flow_visit(struct lb_udp_entry *e)
 		return;
 	}
 	lb_udp_offload_visit(e);
-	lb_udp_evict_visit(e);
-	if (ms == VISIT_MS)
-		ms -= lb_loop_now_ms(e->udp->loop) % GRID_MS;
-	lb_timer_start(e->udp->loop, &e->timer, ms);
+	flow_visit_again(e, ms);
 }
 
 void lb_udp_end_rest(struct lb_udp_entry *e)
@@ -362,6 +411,7 @@ void lb_udp_watch(struct lb_udp_entry *e)
 	lb_list_append(&e->udp->open, &e->node);
 	lb_list_append(lb_udp_flows_at(e->udp, e->backend->id), &e->sibling);
 	lb_udp_flow_of(e)->backend_hash = lb_hash_name(e->backend->config->addr);
+	lb_udp_table_note(&e->udp->opts.table, lb_udp_number(e));
 	e->is_open = true;
 	e->counted_on = LB_CARRIER_RELAY;
 	lb_count(&e->udp->on_path[e->counted_on], 1);

@@ -9,6 +9,7 @@
 #include "backend/source/origin.h"
 #include "base/cleanup.h"
 #include "udp/client_port.h"
+#include "udp/copy/copy.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
 #include "udp/proxy_protocol.h"
@@ -49,6 +50,16 @@ static void forward_send(struct lb_udp *u, const struct lb_udp_parcel *p)
 	lb_udp_io_send(u->io, p);
 }
 
+/* Drops <m>, which has come from <leg>, if <e> is parked. Returns whether it has. */
+static bool forward_drop_parked(struct lb_udp_entry *e, unsigned int leg,
+				const struct lb_udp_message *m)
+{
+	if (!e->is_parked || !lb_udp_park_drops(e, leg))
+		return false;
+	forward_drop(e->udp, LB_UDP_DROP_UNSENT, m);
+	return true;
+}
+
 /* Notes in the flow that <m> has come from <leg>. One that comes <again> is not counted. */
 static enum lb_udp_verdict forward_note(struct lb_udp_entry *e, unsigned int leg,
 					const struct lb_udp_message *m, bool again)
@@ -77,6 +88,8 @@ static bool forward_ask(struct lb_udp_entry *e, const struct lb_udp_message *m, 
 	struct lb_udp_flow *f = lb_udp_flow_of(e);
 	struct lb_udp_parcel out = {.message = *m};
 
+	if (forward_drop_parked(e, LB_LEG_CLIENT, m))
+		return true;
 	if (forward_note(e, LB_LEG_CLIENT, m, again) == LB_UDP_MISSED)
 		return false;
 	out.socket = e->port->socket;
@@ -475,6 +488,8 @@ static void forward_answer(struct lb_udp_entry *e, const struct lb_udp_message *
 	const struct lb_udp_flow_socket *s = lb_udp_flow_socket_of(e);
 	struct lb_udp *u = e->udp;
 
+	if (forward_drop_parked(e, LB_LEG_BACKEND, m))
+		return;
 	out.message.peer = lb_udp_client_of(f);
 	out.message.own = lb_udp_own_of(f);
 	/* The last answer must leave before another shard begins the client's next flow. */
@@ -634,7 +649,8 @@ void lb_udp_on_unsent(void *arg, uint64_t tag, const struct lb_udp_message *m, i
 
 	if (e && e->rule)
 		lb_udp_revoke_lease(e);
-	if (e && !forward_is_passing(error)) {
+	if (e && !forward_is_passing(error) &&
+	    !(e->rule && lb_udp_park(e, LB_UDP_LOOK_AFTER_ERROR))) {
 		if (e->rule)
 			lb_udp_offload_refused(e);
 		if (!e->rule || !lb_udp_outlasts(e, error)) {

@@ -17,6 +17,7 @@
  *   drain.c     how long a stop waits for a flow; flow_socket.c lets one outlive its listener
  *   report.c    what lbctl, the metrics and the log show
  *   adopt.c     takes the flows of an earlier daemon, and leaves them to the next
+ *   copy/       lets other nodes continue flows, and continues theirs
  */
 #ifndef LB_UDP_INTERNAL_H
 #define LB_UDP_INTERNAL_H
@@ -148,6 +149,7 @@ struct lb_udp_entry {
 	bool moved;              /* it rests, and its flow goes on in another entry */
 	bool has_retry;          /* it rests, and a datagram that is refused begins a new flow */
 	bool unawaited;          /* the stop does not wait for it */
+	bool is_parked;          /* it waits for the node that gets its source: copy/copy.h */
 	uint8_t check;           /* enum lb_udp_check */
 	uint16_t socket;         /* 1 + its index in <flow_sockets>; 0: it has none */
 };
@@ -175,13 +177,23 @@ struct lb_udp_backlog {
 	uint32_t now, before;
 };
 
+/* Whether this host had the source address <own> in the event-loop iteration at <at_ns>. */
+struct lb_udp_presence {
+	lb_mapped_ip own;
+	uint64_t at_ns;
+	bool is_here;
+};
+
 /* What all shards have in common. */
 struct lb_udp_common {
 	struct lb_udp *shards[LB_UDP_SHARDS_MAX + 1]; /* up to a NULL; the home comes last */
 	struct lb_udp_entry *entries;
-	uint8_t *keepers;           /* atomic; by entry: 1 + the index of its keeper, or 0 */
-	uint32_t *answers_weights;  /* atomic; by entry: of its answers in the inboxes */
-	struct lb_udp_lanes *lanes; /* NULL: there is only one shard */
+	uint8_t *keepers;             /* atomic; by entry: 1 + the index of its keeper, or 0 */
+	uint32_t *answers_weights;    /* atomic; by entry: of its answers in the inboxes */
+	struct lb_udp_copied *copied; /* by entry */
+	uint64_t *forgotten;          /* atomic; see lb_udp_is_forgotten() */
+	uint32_t writer;              /* lb_udp_record.writer */
+	struct lb_udp_lanes *lanes;   /* NULL: there is only one shard */
 	struct lb_udp_ranges *ranges;
 	struct lb_select_observer observer;
 
@@ -210,6 +222,8 @@ struct lb_udp_common {
 	uint64_t nat_until_ms; /* so long this host is taken to translate our datagrams */
 	uint64_t many_ms[LB_UDP_BUSY_RULES];     /* when a rule last had many new flows */
 	uint64_t error_ns[LB_UDP_BACKEND_LISTS]; /* the last error of the flows of such a list */
+	uint64_t doubtful_ms[LB_UDP_BUSY_RULES]; /* when a rule's bucket in copy/put.c is full */
+	int32_t busy_copies;                     /* flows with lb_udp_copied.is_busy */
 
 	pthread_mutex_t ring_lock;
 	/* Anybody can forge a flood, so all shards together write the lines of one worker. */
@@ -250,6 +264,7 @@ struct lb_udp {
 	struct lb_udp_backlog backlog;
 	struct lb_udp_sweep sweep;
 	struct lb_udp_eligible eligible[64]; /* a cache */
+	struct lb_udp_presence presence[16]; /* a cache */
 	uint64_t stop_ns;                    /* when the daemon began to drain; 0: it serves */
 	struct lb_timer drain;
 	struct lb_flow_cursor drain_at;
@@ -361,6 +376,16 @@ void lb_udp_listeners_close(struct lb_udp *u);
 /* Frees the closed listeners, outside of an event-loop iteration. */
 void lb_udp_listeners_fini(struct lb_udp *u);
 
+/* --- adopt.c ---------------------------------------------------------------------------------- */
+
+/* Returns the backend of another daemon's flow, with a reference. NULL: there is no memory. */
+struct lb_backend *lb_udp_adopt_backend(const struct lb_rule *rule, uint32_t backend_hash,
+					const struct lb_addr *addr);
+/* Returns the shard that should keep such a flow. <port> is its local port. */
+struct lb_udp *lb_udp_shard_for(struct lb_udp *home, uint16_t port);
+/* Counts the flow of <e>, which has its rule, wherever begin.c would have. No limit refuses it. */
+void lb_udp_adopt_enter(struct lb_udp_entry *e, struct lb_backend *backend);
+
 /* --- drain.c ---------------------------------------------------------------------------------- */
 
 /* Whether a peer still seems to need <e>, which has been draining since <since_ns>. */
@@ -411,9 +436,11 @@ struct lb_udp_client {
 
 /*
  * Returns the client's open flow, which may be new. The client's lane must end at <u>. NULL: it has
- * to go c->onward, or it was refused and that is counted.
+ * to go c->onward, it was refused and that is counted, or its flow has just gone to another node.
  */
 struct lb_udp_entry *lb_udp_flow_for(struct lb_udp *u, struct lb_udp_client *c);
+/* Like lb_udp_entry_take(), but it also takes a prepared entry or evicts a flow. */
+struct lb_udp_entry *lb_udp_entry_find_room(struct lb_udp *u);
 /*
  * Gives the flow <e> a backend that is not in its history. Returns its new entry, and <e> rests.
  * NULL: there is none, and <e> is unchanged.
@@ -422,11 +449,15 @@ struct lb_udp_entry *lb_udp_move(struct lb_udp_entry *e);
 
 /* --- source.c --------------------------------------------------------------------------------- */
 
-/*
- * Whether this host has lost the address that the open flow <e> sends from. Unless a datagram has
- * just <failed>, it needs no system call to say no, and may be a second late.
- */
-bool lb_udp_lost_source(const struct lb_udp_entry *e, bool failed);
+/* How old the knowledge may be that this host still has an address. */
+enum lb_udp_look {
+	LB_UDP_LOOK_LATELY,      /* a second, which needs no system call */
+	LB_UDP_LOOK_NOW,         /* of this event-loop iteration */
+	LB_UDP_LOOK_AFTER_ERROR, /* newer than the error that a datagram has just met */
+};
+
+/* Whether this host has lost the address that the open flow <e> sends from. */
+bool lb_udp_lost_source(const struct lb_udp_entry *e, enum lb_udp_look look);
 /* Whether <e> gets no answers, and the route to its backend has another source address by now. */
 bool lb_udp_source_is_outdated(const struct lb_udp_entry *e);
 struct lb_source;
@@ -483,6 +514,8 @@ void lb_udp_unwatch(struct lb_udp_entry *e);
 struct lb_addr lb_udp_client_of(const struct lb_udp_flow *f);
 /* Returns the address that the client sends to. */
 struct lb_addr lb_udp_own_of(const struct lb_udp_flow *f);
+/* Returns when the open flow <f> began. A time before the boot wraps around. */
+uint64_t lb_udp_begin_ns(const struct lb_udp_flow *f);
 /* Returns the time of the last datagram of either peer. */
 uint64_t lb_udp_last_ns(const struct lb_udp_flow *f);
 /* Adds the flow's traffic since the last call to the counters. */
@@ -491,6 +524,8 @@ void lb_udp_account(struct lb_udp_entry *e);
 void lb_udp_end(struct lb_udp_entry *e, enum lb_reason reason, int error);
 /* Takes the flow from its client, and lets its port rest. <e> still holds its rule and backend. */
 void lb_udp_rest(struct lb_udp_entry *e);
+/* Gives back what the resting entry <e> still holds, except its port. */
+void lb_udp_release(struct lb_udp_entry *e);
 /* Frees the resting entry <e> now. */
 void lb_udp_end_rest(struct lb_udp_entry *e);
 

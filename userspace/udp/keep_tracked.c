@@ -7,6 +7,7 @@
 #include <sys/param.h>
 
 #include <lb/flow.h>
+#include <lb/udp_offload.h>
 
 #include "base/cleanup.h"
 #include "base/log.h"
@@ -88,21 +89,26 @@ static void tracked_on_flush(struct lb_task *task)
 	t->count = 0;
 }
 
-/* Gives both entries of <e> the time <ms>, and the flags of <how>. */
-static void tracked_hold(const struct lb_udp_entry *e, uint64_t ms, struct lb_conntrack_hold how)
+/* Gives the entry of <leg> the time <ms>, and the flags of <how>. */
+static void tracked_hold_leg(const struct lb_udp_entry *e, unsigned int leg, uint64_t ms,
+			     struct lb_conntrack_hold how)
 {
 	struct lb_udp_tracked *t = e->udp->tracked;
 
-	if (t->count + 2 > LB_CONNTRACK_BATCH)
+	if (t->count == LB_CONNTRACK_BATCH)
 		tracked_on_flush(&t->flush);
 	how.seconds = (uint32_t)(ms / 1000 + 1);
-	for (unsigned int d = 0; d < 2; d++) {
-		/* Where NAT has changed a leg, only the addresses that we send with find it. */
-		how.first = lb_udp_tuple_of(lb_udp_flow_of(e), d, d == LB_LEG_BACKEND || !how.make);
-		t->held[t->count++] = how;
-	}
+	/* Where NAT has changed a leg, only the addresses that we send with find it. */
+	how.first = lb_udp_tuple_of(lb_udp_flow_of(e), leg, leg == LB_LEG_BACKEND || !how.make);
+	t->held[t->count++] = how;
 	if (!t->flush.queued)
 		lb_loop_defer(e->udp->loop, &t->flush, tracked_on_flush);
+}
+
+static void tracked_hold(const struct lb_udp_entry *e, uint64_t ms, struct lb_conntrack_hold how)
+{
+	for (unsigned int d = 0; d < 2; d++)
+		tracked_hold_leg(e, d, ms, how);
 }
 
 void lb_udp_tracked_forget_port(const struct lb_udp_entry *e)
@@ -281,6 +287,26 @@ void lb_udp_tracked_visit(struct lb_udp_entry *e, bool bypasses, bool make)
 	e->is_stream = is_stream;
 	e->tracked_ns = last_ns;
 	tracked_renew(e, least_ms, bypasses, make);
+}
+
+void lb_udp_tracked_inherit(struct lb_udp_entry *e)
+{
+	struct lb_udp_tracked *t = e->udp->tracked;
+	struct lb_conntrack_hold how = {.make = true};
+	uint64_t ms;
+
+	if (!lb_conntrack_is_used())
+		return;
+	(void)tracked_read_settings(t, lb_loop_now_ms(e->udp->loop));
+	/* The next visit decides about an extension. */
+	ms = MAX(tracked_earned_ms(e), EXTEND_MIN_MS);
+	e->renew_ms = e->tracked_ns = 0;
+	/* A helper joins only an entry that a datagram has made. */
+	if (lb_udp_flow_of(e)->side[LB_LEG_CLIENT].proof != LB_UDP_HELPED)
+		tracked_hold_leg(e, LB_LEG_CLIENT, ms, how);
+	how.answered = e->answered;
+	how.assured = tracked_is_stream(e);
+	tracked_hold_leg(e, LB_LEG_BACKEND, ms, how);
 }
 
 void lb_udp_tracked_leave(struct lb_udp_entry *e)

@@ -34,6 +34,11 @@ void lb_udp_tracked_free(struct lb_udp *u);
  * conntrack. <make>: missing entries are made, which lets the client through the firewall.
  */
 void lb_udp_tracked_visit(struct lb_udp_entry *e, bool bypasses, bool make);
+/*
+ * Makes the entries of a flow from another node, so that its backend may be the first to send. The
+ * client's entry is unanswered, so the firewall still judges the client.
+ */
+void lb_udp_tracked_inherit(struct lb_udp_entry *e);
 /* The flow of <e> ends, or goes to the next daemon. It still has its rule. */
 void lb_udp_tracked_leave(struct lb_udp_entry *e);
 /* Deletes the entry towards the backend. With the port's next flow it would become a stream. */

@@ -149,12 +149,17 @@ static struct lb_udp_key lane_key_of(const struct lb_udp_entry *e)
 bool lb_udp_lane_hold(const struct lb_udp_entry *e)
 {
 	const struct lb_udp_key key = lane_key_of(e);
-	struct lb_udp *u = e->udp;
+
+	return lb_udp_lane_hold_key(e->udp, &key);
+}
+
+bool lb_udp_lane_hold_key(struct lb_udp *u, const struct lb_udp_key *key)
+{
 	struct lb_udp_way way;
 
 	if (!u->common->lanes)
 		return true;
-	way = lb_udp_lane_enter(u, &key, u);
+	way = lb_udp_lane_enter(u, key, u);
 	while (way.to && lb_udp_lane_next(way.lane, way.to))
 		way.to = lb_udp_lane_next(way.lane, way.to);
 	if (way.to == u)

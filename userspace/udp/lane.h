@@ -37,6 +37,8 @@ void lb_udp_lane_leave(struct lb_udp *u, struct lb_udp_lane *lane);
  * client's next flow already belongs to another shard.
  */
 bool lb_udp_lane_hold(const struct lb_udp_entry *e);
+/* The same for a client with <key>, which may have no flow. False: its lane ends elsewhere. */
+bool lb_udp_lane_hold_key(struct lb_udp *u, const struct lb_udp_key *key);
 /* Call this when <u> has sent all that it had queued. */
 void lb_udp_lanes_release(struct lb_udp *u);
 

@@ -14,6 +14,7 @@
 #include "base/cleanup.h"
 #include "base/gcd.h"
 #include "host/listening.h"
+#include "udp/copy/reserved.h"
 
 /* With this many sockets, a flow first tries their ports. Each costs the kernel about 3 KB. */
 #define OPEN_ENOUGH 4096u
@@ -443,6 +444,14 @@ static bool ports_try(struct lb_udp_ports *p, struct lb_udp_key *key, uint16_t n
 	return false;
 }
 
+/* The same for a new flow. */
+static bool ports_try_new(struct lb_udp_ports *p, struct lb_udp_key *key, uint16_t number,
+			  uint32_t *binds)
+{
+	key->own_port = htons(number);
+	return !lb_udp_is_reserved(key) && ports_try(p, key, number, binds);
+}
+
 /* Returns the hash of the addresses of <key>, without the local port. */
 static uint64_t ports_hash_addresses(const struct lb_udp_ports *p, struct lb_udp_key key)
 {
@@ -518,7 +527,7 @@ static bool ports_find_shared(struct lb_udp_ports *p, struct lb_udp_key *key,
 {
 	uint16_t number = ports_pick_oldest(p, h, true, CANDIDATES);
 
-	return number && !h->stamps[number] && ports_try(p, key, number, &(uint32_t){0});
+	return number && !h->stamps[number] && ports_try_new(p, key, number, &(uint32_t){0});
 }
 
 static bool ports_find_old(struct lb_udp_ports *p, struct lb_udp_key *key, struct ports_history *h,
@@ -531,7 +540,7 @@ static bool ports_find_old(struct lb_udp_ports *p, struct lb_udp_key *key, struc
 
 		if (!number)
 			break;
-		if (ports_try(p, key, number, &binds))
+		if (ports_try_new(p, key, number, &binds))
 			return true;
 		/* Another program or an adopted flow has it. It must not win each draw. */
 		ports_stamp(h, number);
@@ -636,7 +645,7 @@ static void ports_draw_any(struct lb_udp_ports *p, struct ports_draw *d)
 		if ((d->binds || lb_udp_ports_find(p, number)) && !ports_has_flow(p, d->key)) {
 			LB_UDP_LOCKED(&p->pool->lock);
 
-			if (ports_try(p, d->key, number, &d->binds)) {
+			if (ports_try_new(p, d->key, number, &d->binds)) {
 				ports_take(p, d);
 				return;
 			}

@@ -16,6 +16,7 @@
 #include "base/cleanup.h"
 #include "host/networks.h"
 #include "udp/client_port.h"
+#include "udp/copy/copy.h"
 #include "udp/lane.h"
 #include "udp/proxy_protocol.h"
 #include "udp/target.h"
@@ -126,8 +127,10 @@ void lb_udp_refused(struct lb_udp_entry *e, const struct lb_udp_message *m, int 
 			retry_after_end(e, m);
 		return;
 	}
+	if (lb_udp_park(e, LB_UDP_LOOK_NOW))
+		return;
 	/* The backend is not to blame. The client's next datagram gets another source. */
-	if (error != ECONNREFUSED && lb_udp_lost_source(e, true)) {
+	if (error != ECONNREFUSED && lb_udp_lost_source(e, LB_UDP_LOOK_AFTER_ERROR)) {
 		lb_udp_end(e, LB_REASON_NO_SOURCE, error);
 		return;
 	}

@@ -10,7 +10,7 @@
 #include "balance/sticky.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
-#include "udp/internal.h"
+#include "udp/copy/copy.h"
 #include "udp/offload/offload.h"
 
 /* The time limit. Servers of WireGuard and OpenVPN with nothing to say send after 10 seconds. */
@@ -94,6 +94,8 @@ static enum standing stay_standing(const struct lb_udp_entry *e, enum lb_reason 
 		keeps = (keeps || stay_is_conversation(e)) && stay_is_configured(b);
 	else if (out == LB_BACKEND_DOWN && !__atomic_load_n(&b->found_down, __ATOMIC_RELAXED))
 		keeps = true; /* its first check is under way, as after a start */
+	else if (!keeps)
+		keeps = lb_udp_is_between_nodes(e); /* this node may be the one that has failed */
 	return keeps ? STAY_WHILE_ANSWERED : STAY_LOST;
 }
 
@@ -185,7 +187,7 @@ static bool stay_has_wrong_source(struct lb_udp_entry *e)
 {
 	bool is_checked = e->carrier == LB_CARRIER_RELAY && !(e->port && e->port->binds_freely);
 
-	if (is_checked || !lb_udp_lost_source(e, false))
+	if (is_checked || !lb_udp_lost_source(e, LB_UDP_LOOK_LATELY))
 		return lb_udp_source_is_outdated(e);
 	lb_udp_offload_close_gates(e);
 	return true;

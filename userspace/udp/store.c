@@ -8,6 +8,7 @@
 #include "base/cleanup.h"
 #include "rule/paths.h"
 #include "udp/client_port.h"
+#include "udp/copy/copy.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
 #include "udp/report.h"
@@ -75,13 +76,14 @@ static void udp_snapshot(const struct lb_flow_ref *ref, struct lb_flow_snapshot 
 
 	lb_udp_account(e);
 	*ret = (struct lb_flow_snapshot){
+		.id = lb_udp_id(e),
 		.client = lb_udp_client_of(f),
 		.listener = lb_udp_own_of(f),
 		.server = lb_udp_target(e),
 		.state = LB_FLOW_CARRIED,
 		.carrier = e->carrier,
 		.why = lb_why_of_flow(e->why, e->nat_why),
-		.accept_ns = f->begin_ns,
+		.accept_ns = lb_udp_begin_ns(f),
 		.last_ns = lb_udp_last_ns(f),
 		.bytes = {f->counted_bytes[0], f->counted_bytes[1]},
 		.udp = true,
@@ -112,6 +114,9 @@ static bool udp_count_rest(struct lb_flow_store *store, uint32_t *slices)
 
 static void udp_cut(const struct lb_flow_ref *f, enum lb_reason reason)
 {
+	/* A node that is cut off finds all backends down, but another node serves the flow. */
+	if (reason == LB_REASON_BACKEND_DOWN && lb_udp_park(f->item, LB_UDP_LOOK_NOW))
+		return;
 	f->at->spent += PRICE_OF_ENDING;
 	lb_udp_end(f->item, reason, 0);
 }
@@ -193,10 +198,11 @@ static void udp_on_table(struct lb_select_observer *o, const struct lb_select_vi
 			__atomic_store_n(&u->sweep.posted, false, __ATOMIC_RELAXED);
 }
 
-#define UDP_OPS                                                               \
-	.slice = udp_slice, .snapshot = udp_snapshot, .details = udp_details, \
-	.count_bytes = udp_count_bytes, .cut = udp_cut, .follow = udp_follow, \
-	.follows = LB_FLOW_NEW_RULES
+#define UDP_OPS                                                                         \
+	.slice = udp_slice, .snapshot = udp_snapshot, .details = udp_details,           \
+	.count_bytes = udp_count_bytes, .cut = udp_cut, .follow = udp_follow,           \
+	.follows = LB_FLOW_NEW_RULES, .can_copy = lb_udp_can_copy, .copy = lb_udp_copy, \
+	.inherit = lb_udp_inherit, .forget = lb_udp_forget, .copy_kind = LB_COPY_UDP
 
 static const struct lb_flow_store_ops udp_ops = {UDP_OPS};
 static const struct lb_flow_store_ops udp_home_ops = {UDP_OPS, .count_rest = udp_count_rest,

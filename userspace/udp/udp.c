@@ -5,8 +5,10 @@
 #include <string.h>
 
 #include "base/cleanup.h"
+#include "base/clock.h"
 #include "udp/adopt.h"
 #include "udp/client_port.h"
+#include "udp/copy/copy.h"
 #include "udp/evict.h"
 #include "udp/keep_tracked.h"
 #include "udp/lane.h"
@@ -64,6 +66,8 @@ static void udp_free_common(struct lb_udp_common **pc)
 		udp_free_shard(c->shards[i]);
 	lb_udp_lanes_free(c);
 	free(c->answers_weights);
+	free(c->forgotten);
+	free(c->copied);
 	free(c->keepers);
 	free(c->entries);
 	free(c);
@@ -111,6 +115,7 @@ int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 
 	if (!c)
 		return -ENOMEM;
+	c->writer = (uint32_t)lb_hash_mix(meta->secret ^ lb_clock_ns());
 	c->lock = LB_UDP_LOCK_INIT;
 	c->ring_lock = LB_UDP_LOCK_INIT;
 	c->refusals_lock = LB_UDP_LOCK_INIT;
@@ -121,7 +126,9 @@ int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 	c->entries = calloc(meta->entries, sizeof(*c->entries));
 	c->keepers = calloc(meta->entries, sizeof(*c->keepers));
 	c->answers_weights = calloc(meta->entries, sizeof(*c->answers_weights));
-	if (!c->entries || !c->keepers || !c->answers_weights)
+	c->copied = calloc(meta->entries, sizeof(*c->copied));
+	c->forgotten = calloc(LB_UDP_FORGOTTEN_SLOTS, sizeof(*c->forgotten));
+	if (!c->entries || !c->keepers || !c->answers_weights || !c->copied || !c->forgotten)
 		return -ENOMEM;
 	err = -pthread_barrier_init(&c->barrier, NULL, count) ?: udp_make_shards(c, opts, count);
 	if (err)

@@ -20,6 +20,8 @@
 #include "service/bans.h"
 #include "service/changes.h"
 #include "service/internal.h"
+#include "service/leave.h"
+#include "service/ready.h"
 #include "tcp/table/table.h"
 #include "upgrade/backends.h"
 #include "upgrade/causes.h"
@@ -556,6 +558,10 @@ int lb_takeover_state_write(struct lb_service *s, bool counters)
 		json_object_set_new(root, "watched", lb_takeover_backends_write(s->backends));
 	if (!counters)
 		json_object_set_new(root, "changes", lb_changes_gather(s, false));
+	if (!counters && s->leave) {
+		json_object_set_new(root, "leave", lb_leave_export(s->leave));
+		json_object_set_new(root, "settled", json_boolean(lb_ready_is_settled(s)));
+	}
 	return takeover_state_put(root);
 }
 
@@ -593,6 +599,9 @@ int lb_takeover_state_read(struct lb_service *s, int fd, bool counters)
 	lb_takeover_backends_read(s->backends, json_object_get(root, "watched"));
 	takeover_state_read_causes(s, json_object_get(root, "causes"));
 	lb_changes_note(s, json_object_get(root, "changes"));
+	lb_leave_import(s->leave, json_object_get(root, "leave"));
+	if (!json_is_false(json_object_get(root, "settled")))
+		lb_ready_assume_settled(s);
 	takeover_state_drop_rules(s, rules);
 	return err;
 }

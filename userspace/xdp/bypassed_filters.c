@@ -43,12 +43,12 @@ static void bypassed_on_qdisc(void *arg, const struct lb_netlink_qdisc *q)
 
 /*
  * Our own filters do nothing to the packets that XDP forwards. tc_admit decides about SYNs. Of
- * forwarded packets, tc_steer looks only at resets.
+ * forwarded packets, tc_steer looks only at resets. tc_passing sees only packets without an entry.
  */
 static bool bypassed_is_foreign(const struct lb_netlink_filter *f)
 {
 	static const char *const ours[] = {LB_GRAFT_PROGRAM, "tc_admit", "tc_steer_in",
-					   "tc_steer_out"};
+					   "tc_steer_out", "tc_passing"};
 
 	for (size_t i = 0; i < LB_ARRAY_SIZE(ours); i++)
 		if (!strcmp(f->program, ours[i]))

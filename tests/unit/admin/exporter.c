@@ -58,6 +58,14 @@ static int is_ready(void *arg, const char *rule, char why[LB_READY_WHY_MAX])
 	return strcmp(rule, "down") ? -ENOENT : -EAGAIN;
 }
 
+static int may_hold_sources(void *arg, char why[LB_READY_WHY_MAX])
+{
+	const struct scene *s = arg;
+
+	(void)snprintf(why, LB_READY_WHY_MAX, "not yet");
+	return s->alive ? 0 : -EAGAIN;
+}
+
 static int open_at(struct scene *s, struct lb_exporter **ret, const struct lb_addr *addr)
 {
 	const struct lb_exporter_opts opts = {.addr = addr,
@@ -65,6 +73,7 @@ static int open_at(struct scene *s, struct lb_exporter **ret, const struct lb_ad
 					      .render = render_page,
 					      .alive = is_alive,
 					      .ready = is_ready,
+					      .sources = may_hold_sources,
 					      .overview = s->overview,
 					      .arg = s};
 
@@ -246,7 +255,10 @@ static void questions_are_answered_by_status(void **state)
 	assert_int_equal(status_of(request(s, "GET", "/healthz")), 200);
 	s->alive = false;
 	assert_int_equal(status_of(request(s, "GET", "/healthz")), 503);
+	assert_int_equal(status_of(request(s, "GET", "/sourcez")), 503);
+	assert_string_equal(body_of(s->reply), "not yet\n");
 	s->alive = true;
+	assert_int_equal(status_of(request(s, "GET", "/sourcez")), 200);
 	assert_int_equal(status_of(request(s, "GET", "/readyz")), 503);
 	s->ready = true;
 	assert_int_equal(status_of(request(s, "GET", "/readyz")), 200);

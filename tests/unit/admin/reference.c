@@ -180,6 +180,14 @@ static void print_lefts(FILE *out)
 #undef LB_UDP_PASS
 }
 
+static void print_passing(FILE *out)
+{
+	fputs("\n| word | |\n|---|---|\n", out);
+#define LB_PASSING_COUNTER(symbol, word, help) print_word(#word, help, out);
+#include <lb/passing_counters.def>
+#undef LB_PASSING_COUNTER
+}
+
 static void print_passes(FILE *out)
 {
 	fputs("\n| word | |\n|---|---|\n", out);
@@ -206,6 +214,7 @@ static void the_page_has_all_words_of_metrics(void **state)
 	compare_part(METRICS, "drops", print_drops);
 	compare_part(METRICS, "lefts", print_lefts);
 	compare_part(METRICS, "passes", print_passes);
+	compare_part(METRICS, "passing", print_passing);
 	for (int v = LB_CIPHER_MALFORMED; v < LB_CIPHER_VERDICTS; v++)
 		dropped[n++] = lb_cipher_verdict_name((enum lb_cipher_verdict)v);
 	dropped[n++] = "misdirected";

@@ -59,6 +59,9 @@ static void every_verb_is_known_by_its_word(void **state)
 		[LB_ADMIN_REVERT] = "revert rule=r",
 		[LB_ADMIN_EXPLAIN] = "explain 192.0.2.1 rule=r",
 		[LB_ADMIN_CERTIFICATES] = "certificates",
+		[LB_ADMIN_SOURCE] = "source",
+		[LB_ADMIN_LEAVE] = "leave deadline_ms=0",
+		[LB_ADMIN_REJOIN] = "rejoin",
 	};
 
 	assert_int_equal(LB_ARRAY_SIZE(lines), LB_ADMIN_VERB_MAX_);

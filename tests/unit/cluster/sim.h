@@ -170,7 +170,8 @@ static inline void sim_changed(void *arg, const struct lb_member_view *m, enum l
 	s->false_deaths += of->up && of->group == n->group;
 }
 
-static inline void sim_shares(void *arg, uint64_t sender, const uint8_t *bytes, size_t len)
+static inline void sim_shares(void *arg, uint64_t sender, enum lb_wire_section kind,
+			      const uint8_t *bytes, size_t len)
 {
 	struct sim_node *n = arg;
 

@@ -66,8 +66,8 @@ static void what_is_said_is_what_is_heard(void **state)
 	assert_int_equal(in.head.target, 7);
 	assert_int_equal(in.head.subject, 8);
 	assert_int_equal(lb_addr_port(&in.head.subject_addr), 80);
-	assert_int_equal(in.shares_len, 5);
-	assert_memory_equal(in.shares, "share", 5);
+	assert_int_equal(in.sections[LB_WIRE_SHARES].len, 5);
+	assert_memory_equal(in.sections[LB_WIRE_SHARES].bytes, "share", 5);
 
 	assert_true(lb_wire_next_update(&in, &u));
 	assert_int_equal(u.id, want.id);
@@ -105,12 +105,12 @@ static void a_piece_of_a_datagram_is_none(void **state)
 static void refused(size_t at, uint8_t value, int err)
 {
 	struct lb_wire_out out = sample();
-	struct lb_wire_in in = {.shares_len = 3};
+	struct lb_wire_in in = {.sections[LB_WIRE_SHARES].len = 3};
 
 	assert_true(at < out.len && out.bytes[at] != value);
 	out.bytes[at] = value;
 	assert_int_equal(lb_wire_open(&in, out.bytes, out.len), err);
-	assert_int_equal(in.shares_len, 3);
+	assert_int_equal(in.sections[LB_WIRE_SHARES].len, 3);
 }
 
 static void what_is_wrong_is_refused(void **state)

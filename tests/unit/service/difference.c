@@ -9,6 +9,7 @@
 #include <cmocka.h>
 
 #include "base/cleanup.h"
+#include "config/shared.h"
 
 #define RULE "{name: a, listen: \":80\", backends: [\"10.0.0.1:80\", \"10.0.0.2:80\"]"
 
@@ -171,6 +172,40 @@ static void it_is_compared_with_the_start(void **state)
 		told, "workers: 2 -> 3 (needs `lbctl upgrade` or a restart; 2 stays in force)\n");
 }
 
+#define NODE(keys) "cluster: {bind_addr: \":7946\", insecure: true" keys "}\nrules: [" RULE "}]"
+#define ONE        "\"192.0.2.1\""
+#define SHARES     ", addresses: " ONE
+#define STAYS(was) " (needs `lbctl upgrade` or a restart; " was " stays in force)\n"
+
+static void shared_addresses_and_the_heir_change_live(void **state)
+{
+	assert_told(NODE(SHARES), NODE(", addresses: [192.0.2.1, 192.0.2.2], heir: b"),
+		    "cluster.addresses: " ONE " -> " ONE ", \"192.0.2.2\"\n"
+		    "cluster.heir: nothing -> \"b\"\n");
+	assert_told(NODE(SHARES ", heir: b"), NODE(SHARES ", nodes: 3"),
+		    "cluster.nodes: 0 -> 3" STAYS("0") "cluster.heir: \"b\" -> nothing\n");
+}
+
+static void sharing_neither_begins_nor_ends_by_a_reload(void **state)
+{
+	const char *shares = NODE(SHARES ", heir: b");
+	LB_AUTO(lb_config_free) struct lb_config *with = parse(shares);
+	LB_AUTO(lb_config_free) struct lb_config *without = parse(NODE(""));
+	LB_AUTO(lb_config_free) struct lb_config *begins = parse(shares);
+	LB_AUTO(lb_config_free) struct lb_config *ends = parse("rules: [" RULE "}]");
+
+	assert_told(NODE(""), NODE(SHARES),
+		    "cluster.addresses: 0 entries -> " ONE STAYS("0 entries"));
+	assert_told(NODE(SHARES), NODE(""), "cluster.addresses: " ONE " -> 0 entries" STAYS(ONE));
+	assert_int_equal(lb_config_keep_sharing(begins, without), 0);
+	assert_false(lb_config_shares_addresses(begins));
+	assert_null(begins->cluster.heir);
+	assert_int_equal(lb_config_keep_sharing(ends, with), 0);
+	assert_true(lb_config_has_heir(ends));
+	assert_string_equal(ends->cluster.heir, "b");
+	assert_true(lb_addr_equal(ends->cluster.addresses, with->cluster.addresses));
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -184,6 +219,8 @@ int main(void)
 		cmocka_unit_test(the_rest_is_named_and_left_as_it_is),
 		cmocka_unit_test(the_hook_changes_while_the_rest_of_its_block_stays),
 		cmocka_unit_test(it_is_compared_with_the_start),
+		cmocka_unit_test(shared_addresses_and_the_heir_change_live),
+		cmocka_unit_test(sharing_neither_begins_nor_ends_by_a_reload),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

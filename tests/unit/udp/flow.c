@@ -134,6 +134,20 @@ static void an_entry_is_taken_again_only_after_its_rest(void **state)
 	assert_ptr_equal(open_flow(0), first);
 }
 
+static void a_datagram_that_is_counted_in_a_free_entry_is_not_inherited(void **state)
+{
+	struct lb_udp_entry *e = open_flow(0);
+	struct lb_udp_flow *f = lb_udp_flow_of(e);
+
+	config.udp.rest_ms = 10;
+	lb_udp_end(e, LB_REASON_KILLED, 0);
+	lb_udp_end_rest(e);
+	lb_udp_count(f, LB_LEG_BACKEND, 1, 100, 100, 1);
+	assert_ptr_equal(open_flow(0), e);
+	assert_int_equal(f->side[LB_LEG_BACKEND].bytes, 0);
+	assert_int_equal(f->first_ns, 0);
+}
+
 /* No socket sees a datagram here, as with flows in the kernel. */
 static void the_flows_of_an_ejected_backend_end_in_the_next_iterations(void **state)
 {
@@ -198,6 +212,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		TEST(a_datagram_of_either_leg_keeps_a_flow),
 		TEST(an_entry_is_taken_again_only_after_its_rest),
+		TEST(a_datagram_that_is_counted_in_a_free_entry_is_not_inherited),
 		TEST(the_flows_of_an_ejected_backend_end_in_the_next_iterations),
 		TEST(ejected_backends_keep_their_flows_while_there_is_no_other),
 		TEST(many_flows_end_in_slices_and_a_backend_pays_only_for_its_own),

@@ -11,6 +11,9 @@
 
 #include <cmocka.h>
 
+#include "udp/copy/record.h"
+#include "udp/copy/reserved.h"
+
 #define ENTRIES 1024u
 #define FIRST   61100u
 
@@ -135,6 +138,26 @@ static void a_port_has_one_flow_for_each_backend(void **state)
 	assert_ptr_equal(draw(54), port);
 	assert_int_equal(port->flows, 2);
 	assert_int_equal(fds.ports, 1);
+}
+
+static void a_reserved_port_goes_only_to_its_inherited_flow(void **state)
+{
+	const uint16_t number = free_port();
+	const struct lb_udp_key theirs = {{1}, {2}, htons(53), htons(number)};
+	struct lb_udp_key key = theirs, other = theirs;
+	uint32_t reservation;
+	struct lb_copy copy;
+
+	make(number, number);
+	lb_udp_record_write(&(struct lb_udp_record){.key = {theirs, theirs}, .stamp = 1}, &copy);
+	reservation = lb_udp_reserve(lb_udp_reserve(0, &copy), &copy);
+	assert_null(lb_udp_ports_draw(ports, &key, LB_UDP_NO_ENTRY));
+	assert_non_null(lb_udp_ports_draw_again(ports, number, &key, LB_UDP_NO_ENTRY));
+	/* Another backend has no session at that port. */
+	other.peer[0]++;
+	assert_non_null(lb_udp_ports_draw(ports, &other, LB_UDP_NO_ENTRY));
+	assert_int_equal(lb_udp_reserve(reservation, NULL), 0);
+	assert_false(lb_udp_is_reserved(&theirs));
 }
 
 static void a_port_stays_taken_while_it_rests(void **state)
@@ -370,6 +393,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		TEST(ports_are_drawn_from_all_of_the_range_in_no_order),
 		TEST(a_port_has_one_flow_for_each_backend),
+		TEST(a_reserved_port_goes_only_to_its_inherited_flow),
 		TEST(a_port_stays_taken_while_it_rests),
 		TEST(the_port_of_another_program_is_neither_drawn_nor_adopted),
 		TEST(sockets_leave_a_quarter_of_the_descriptors_to_tcp),

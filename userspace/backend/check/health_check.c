@@ -8,12 +8,14 @@
 
 #include "backend/check/health.h"
 #include "backend/check/probe.h"
+#include "backend/source/source.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/hash.h"
 #include "base/server_addr.h"
 #include "base/unix_addr.h"
 #include "config/probe.h"
+#include "host/route.h"
 #include "tls/for_checks.h"
 
 /* Host names have 253 characters at most, and `host` has 255. */
@@ -37,6 +39,7 @@ struct lb_health_check {
 	bool trusts;        /* no check is needed: other nodes report the same state */
 	bool doubted;       /* flows to the backend have failed since the last check began */
 	bool warned;        /* since the check was last changed */
+	bool admits_others; /* a check has passed without its floating source, since that moved */
 	uint64_t begun_ns;  /* when the last check began */
 	uint64_t passed_ns; /* when the last check that has ended began; 0: it failed */
 	uint64_t asked_ms;  /* when the last check ended */
@@ -270,6 +273,21 @@ static void check_note(struct lb_health_check *c, enum lb_probe_result result, c
 	h->opts.changed(&change);
 }
 
+/*
+ * Whether a check may have failed only because its floating source is away. A backend that has
+ * passed a check from the other address does not insist on the source, so its failures count.
+ */
+static bool check_misses_source(const struct lb_health_check *c)
+{
+	const struct lb_probe *p = &c->probe;
+
+	if (!lb_sources_float())
+		return false;
+	if (p->lacks_source)
+		return !c->admits_others;
+	return p->source.sa.sa_family && !lb_own_address_is_here(&p->source);
+}
+
 static void check_on_done(struct lb_probe *p, enum lb_probe_result result, const char *cause)
 {
 	struct lb_health_check *c = lb_container_of(p, struct lb_health_check, probe);
@@ -279,6 +297,9 @@ static void check_on_done(struct lb_probe *p, enum lb_probe_result result, const
 	h->running--;
 	c->running = false;
 	c->asked_ms = lb_loop_now_ms(h->opts.loop);
+	c->admits_others |= result == LB_PROBE_GOOD && p->lacks_source;
+	if (result == LB_PROBE_BAD && check_misses_source(c))
+		result = LB_PROBE_SKIPPED;
 	if (result != LB_PROBE_SKIPPED && h->opts.answered)
 		h->opts.answered(c->watcher, result == LB_PROBE_GOOD ? NULL : cause);
 	if (result != LB_PROBE_SKIPPED)
@@ -517,6 +538,19 @@ static void check_give_up(struct lb_health_check *c)
 	c->doubted = c->health.up; /* what made this check necessary still holds */
 	c->all->running--;
 	check_run_next(c->all);
+}
+
+void lb_health_checks_follow_sources(struct lb_health_checks *h)
+{
+	lb_list_for_each (node, &h->checks) {
+		struct lb_health_check *c = lb_container_of(node, struct lb_health_check, all_node);
+
+		if (!c->probe.lacks_source && !c->probe.source.sa.sa_family)
+			continue;
+		c->admits_others = false;
+		check_give_up(c);
+		lb_timer_start(h->opts.loop, &c->timer, 0);
+	}
 }
 
 int lb_health_checks_renew(struct lb_health_check *c, const struct lb_rule_config *rule,

@@ -87,6 +87,8 @@ bool lb_health_check_trusts(const struct lb_health_check *c);
  * results are checked at once, unless other nodes still report the same state.
  */
 void lb_health_checks_look_again(struct lb_health_checks *h);
+/* A floating source has come or gone: checks that depend on a source begin anew, at once. */
+void lb_health_checks_follow_sources(struct lb_health_checks *h);
 /*
  * Flows to the backend have failed: the next check comes early, whatever other nodes report. The
  * earliest time is `fast_interval_ms` after the last check, as after a failed one. Does nothing

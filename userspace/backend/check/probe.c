@@ -498,11 +498,14 @@ static int probe_open_socket(struct lb_probe *p)
 		other.ports = from->ports;
 		from = &other;
 	}
+	p->lacks_source = from != &other && sources->count && !from->own.sa.sa_family;
 	fd = probe_connect(p, from);
 	if (fd == -ENXIO && from == &other) {
+		p->lacks_source = true;
 		other.own.sa.sa_family = AF_UNSPEC;
 		fd = probe_connect(p, from);
 	}
+	p->source = from->own;
 	if (p->by_datagram)
 		return fd;
 	return fd == -EADDRNOTAVAIL && sources ? lb_source_connect(from, &p->addr, NULL, NULL) : fd;

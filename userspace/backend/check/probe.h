@@ -56,6 +56,9 @@ struct lb_probe {
 	 * words what went wrong; NULL: nothing. It is valid until the callback returns.
 	 */
 	void (*done)(struct lb_probe *p, enum lb_probe_result result, const char *cause);
+	/* Each start sets these two members, and the owner may read them. */
+	struct lb_addr source; /* the configured address that it leaves from; no family: none */
+	bool lacks_source;     /* this host has no configured address, so it leaves from another */
 	/* Only probe.c uses the members below. */
 	struct lb_watch watch;
 	struct lb_timer timer;

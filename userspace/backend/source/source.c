@@ -25,6 +25,12 @@
 /* After a search that found no port, there is no search for REST times as long as it took. */
 #define REST 20u
 
+/* Both members are atomic. They are facts of the host, so all backends share them. */
+static struct {
+	bool on;
+	uint64_t moved_ns; /* when a floating source last came or went */
+} floating;
+
 /* --- the addresses of a backend --------------------------------------------------------------- */
 
 static void source_free_one(struct lb_sources **ps)
@@ -130,7 +136,8 @@ static bool source_is_here(struct lb_source *s, uint64_t now)
 {
 	uint64_t looked = __atomic_load_n(&s->looked_ns, __ATOMIC_RELAXED);
 
-	if (looked && now < looked + LOOK_NS)
+	if (looked > __atomic_load_n(&floating.moved_ns, __ATOMIC_RELAXED) &&
+	    now < looked + LOOK_NS)
 		return !__atomic_load_n(&s->absent, __ATOMIC_RELAXED);
 	__atomic_store_n(&s->looked_ns, now, __ATOMIC_RELAXED);
 	__atomic_store_n(&s->absent, !lb_own_address_is_here(&s->own), __ATOMIC_RELAXED);
@@ -179,6 +186,41 @@ struct lb_source *lb_sources_find(struct lb_sources *s, const struct lb_addr *ow
 	while (i < s->count && !lb_addr_equal(&s->all[i].own, own))
 		i++;
 	return &s->all[i];
+}
+
+/* --- floating sources ------------------------------------------------------------------------- */
+
+void lb_sources_set_floating(bool on)
+{
+	__atomic_store_n(&floating.on, on, __ATOMIC_RELAXED);
+}
+
+bool lb_sources_float(void)
+{
+	return __atomic_load_n(&floating.on, __ATOMIC_RELAXED);
+}
+
+void lb_sources_note_move(void)
+{
+	__atomic_store_n(&floating.moved_ns, lb_clock_ns(), __ATOMIC_RELAXED);
+}
+
+uint64_t lb_sources_moved_ns(void)
+{
+	return __atomic_load_n(&floating.moved_ns, __ATOMIC_RELAXED);
+}
+
+bool lb_sources_explain_failures(struct lb_sources *s, uint64_t within_ms)
+{
+	uint64_t moved_ns = lb_sources_moved_ns();
+
+	if (!lb_sources_float() || !s || !s->count || s->client)
+		return false;
+	if (moved_ns && lb_clock_ns() - moved_ns < within_ms * 1000000)
+		return true;
+	/* The failure may be faster than the kernel's notification. */
+	lb_sources_look_again(s);
+	return lb_sources_first(s) == &s->all[s->count];
 }
 
 /* --- connecting ------------------------------------------------------------------------------- */

@@ -95,6 +95,23 @@ struct lb_source *lb_sources_first(struct lb_sources *s);
  */
 struct lb_source *lb_sources_find(struct lb_sources *s, const struct lb_addr *own);
 
+/*
+ * With `cluster.heir` all sources float: they move between the nodes. While a source is away,
+ * connections leave from another address, which a backend may refuse. Neither that nor the move
+ * itself counts against the backend. Any thread may call these functions.
+ */
+void lb_sources_set_floating(bool on);
+bool lb_sources_float(void);
+/* A floating source has come or gone. The next connection of each backend notices that. */
+void lb_sources_note_move(void);
+/* When that last happened; 0: never. */
+uint64_t lb_sources_moved_ns(void);
+/*
+ * Whether flows from <s> may have failed because of a floating source: this host has none of their
+ * addresses, or a source has moved in the last <within_ms>. <s> may be NULL.
+ */
+bool lb_sources_explain_failures(struct lb_sources *s, uint64_t within_ms);
+
 /* Sets up a socket before it is bound. Returns 0 or -errno. */
 typedef int (*lb_source_prepare)(int fd, void *arg);
 

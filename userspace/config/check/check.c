@@ -207,17 +207,6 @@ static void check_access_lists(struct check *c, struct rule_in_file rule)
 			"names no client of the listener's address family, so no client is served");
 }
 
-static void check_cluster(struct check *c)
-{
-	const struct lb_cluster_config *cluster = &c->config->cluster;
-	const struct lb_yaml_node *where = lb_yaml_get_key(c->root, "cluster");
-
-	if (cluster->enabled && !cluster->key_file && !cluster->insecure)
-		lb_config_notices_add(c->notices, LB_CONFIG_ERROR, where->line, where->column,
-				      "cluster.key_file",
-				      "missing; anybody could join (insecure: true allows that)");
-}
-
 /* Checks the range of local ports in the top-level block <name>. */
 static void check_ports(struct check *c, const char *name, unsigned int min, unsigned int max)
 {
@@ -265,6 +254,7 @@ static void check_part(void *arg, struct lb_rule_config *part, size_t index,
 	lb_config_check_probe(part, index, node, notices);
 	lb_config_check_effect(part, index, node, notices);
 	lb_config_check_source(part, index, node, notices);
+	lb_config_check_cluster_sources(c.config, part, index, node, notices);
 	lb_config_check_unix(c.config, part, index, node, notices);
 }
 
@@ -285,7 +275,7 @@ int lb_config_check(const struct lb_config *config, const struct lb_yaml_node *r
 		check_access_lists(&c, rule);
 		lb_config_each_part(&config->rules[i], i, rule.node, notices, check_part, &c);
 	}
-	check_cluster(&c);
+	lb_config_check_cluster(config, root, notices);
 	check_ports(&c, "graft", config->graft.port_min, config->graft.port_max);
 	check_ports(&c, "udp", config->udp.port_min, config->udp.port_max);
 	check_page(&c);

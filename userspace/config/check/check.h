@@ -74,6 +74,14 @@ void lb_config_check_unix(const struct lb_config *config, const struct lb_rule_c
 /* Checks `health_ports`. Implemented in check/health_ports.c; called by lb_config_check(). */
 void lb_config_check_health_ports(const struct lb_config *config, const struct lb_yaml_node *root,
 				  struct lb_config_notices *notices);
+/* Checks the block `cluster`. Implemented in check/cluster.c; called by lb_config_check(). */
+void lb_config_check_cluster(const struct lb_config *config, const struct lb_yaml_node *root,
+			     struct lb_config_notices *notices);
+/* Compares the `source` of a rule's backends with that block, in the same file. */
+void lb_config_check_cluster_sources(const struct lb_config *config,
+				     const struct lb_rule_config *rule, size_t index,
+				     const struct lb_yaml_node *node,
+				     struct lb_config_notices *notices);
 
 /* Whether the rule or one of its SNI routes has a backend with `backup: true`. */
 bool lb_config_has_backup(const struct lb_rule_config *rule);

@@ -128,6 +128,12 @@ static const struct lb_schema_key cluster_keys[] = {
 	{"insecure", BOOL(lb_cluster_config, insecure), .def = "false",
 	 .help = "Run without encryption, so that anybody who reaches `bind_addr` can join. Use "
 		 "this setting for tests only."},
+	{"addresses", HOSTS(lb_cluster_config, addresses), ITEMS(0, 256),
+	 .help = "Addresses that the nodes share by VRRP or ECMP. A node passes a packet for one "
+		 "of them to the node that has its connection. See docs/ha.md."},
+	{"heir", STRING(lb_cluster_config, heir), RANGE(1, 63), .otherwise = "none",
+	 .help = "Name of the node that keeps copies of this node's connections, and continues "
+		 "them when it gets their `source` address. See docs/ha.md."},
 };
 static const struct lb_schema_block cluster_block = {KEYS(cluster_keys)};
 

@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <string.h>
 
+#include "config/shared.h"
 #include "host/host.h"
 #include "kernel/port_range.h"
 #include "service/graft_ports.h"
@@ -11,9 +12,11 @@
 #include "tcp/table/entries.h"
 #include "worker.h"
 
+/* A node with shared addresses may inherit flows, whatever its own rules use. */
 static bool graft_part_is_wanted(const struct lb_config *config)
 {
-	return lb_parts_ask_for(config, LB_CARRIER_GRAFT) || lb_service_udp_asks_for_graft(config);
+	return lb_parts_ask_for(config, LB_CARRIER_GRAFT) ||
+	       lb_service_udp_asks_for_graft(config) || lb_config_shares_addresses(config);
 }
 
 static int graft_part_attach(struct lb_service *s)

@@ -8,16 +8,19 @@
 #include "base/log.h"
 #include "rule/paths.h"
 
+/* Parts also follow the host in this order. A floating source is known before graft tells nat. */
 static const struct lb_part *const opening[] = {
-	&lb_part_sockmap,  &lb_part_graft,    &lb_part_bans,      &lb_part_nat,
-	&lb_part_steering, &lb_part_xdp_hook, &lb_part_admission, &lb_part_same_host,
-	&lb_part_udp,      &lb_part_xdp,      &lb_part_ranges,
+	&lb_part_floating,  &lb_part_sockmap,  &lb_part_graft,    &lb_part_bans,
+	&lb_part_nat,       &lb_part_steering, &lb_part_xdp_hook, &lb_part_admission,
+	&lb_part_same_host, &lb_part_udp,      &lb_part_xdp,      &lb_part_ranges,
+	&lb_part_setup,     &lb_part_passing,  &lb_part_copies,   &lb_part_keepers,
 };
 /* In service, a part may depend on those before it. So parts let go from last to first. */
 static const struct lb_part *const serving[] = {
 	&lb_part_sockmap, &lb_part_same_host, &lb_part_steering, &lb_part_graft,
 	&lb_part_nat,     &lb_part_udp,       &lb_part_xdp_hook, &lb_part_admission,
-	&lb_part_xdp,     &lb_part_ranges,    &lb_part_bans,
+	&lb_part_xdp,     &lb_part_ranges,    &lb_part_bans,     &lb_part_floating,
+	&lb_part_setup,   &lb_part_passing,   &lb_part_copies,   &lb_part_keepers,
 };
 #define PARTS LB_ARRAY_SIZE(opening)
 _Static_assert(sizeof(serving) == sizeof(opening), "each part is in both arrays");
@@ -60,6 +63,11 @@ int lb_parts_open(struct lb_service *s, struct lb_opening *o)
 int lb_parts_join(struct lb_service *s)
 {
 	return TRY_EACH(join, s);
+}
+
+int lb_parts_meet(struct lb_service *s)
+{
+	return TRY_EACH(meet, s);
 }
 
 int lb_parts_start(struct lb_service *s)

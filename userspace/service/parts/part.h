@@ -3,7 +3,7 @@
  * The parts of a service: mechanisms with programs in the kernel and a life of their own. A new
  * part fills in a struct lb_part, and gets its turn in the two arrays of part.c.
  *
- *   start     open, join, (capabilities are dropped), start, (workers run), serve
+ *   start     open, join, meet, (capabilities are dropped), start, (workers run), serve
  *   reload    prepare, (the rules change), reloaded
  *   takeover  release, then leave; after a failure reclaim and serve
  *   stop      halt, (workers end), close
@@ -31,6 +31,7 @@ struct lb_opening {
 struct lb_part {
 	int (*open)(struct lb_service *s, struct lb_opening *o);
 	int (*join)(struct lb_service *s); /* the workers exist */
+	int (*meet)(struct lb_service *s); /* the cluster is open, if there is one */
 	int (*start)(struct lb_service *s);
 	void (*serve)(struct lb_service *s); /* no other daemon serves */
 	/* After changes of the host, and each second. In the thread `host`, or while that waits. */
@@ -47,11 +48,13 @@ struct lb_part {
 
 extern const struct lb_part lb_part_admission, lb_part_bans, lb_part_graft, lb_part_nat,
 	lb_part_ranges, lb_part_same_host, lb_part_sockmap, lb_part_steering, lb_part_udp,
-	lb_part_xdp, lb_part_xdp_hook;
+	lb_part_xdp, lb_part_xdp_hook, lb_part_floating, lb_part_setup, lb_part_passing,
+	lb_part_copies, lb_part_keepers;
 
 /* Each calls its verb of all parts, up to the first failure. */
 int lb_parts_open(struct lb_service *s, struct lb_opening *o);
 int lb_parts_join(struct lb_service *s);
+int lb_parts_meet(struct lb_service *s);
 int lb_parts_start(struct lb_service *s);
 void lb_parts_serve(struct lb_service *s);
 int lb_parts_prepare(struct lb_service *s, const struct lb_config *fresh);

@@ -8,6 +8,7 @@
 
 #include "base/log.h"
 #include "base/plural.h"
+#include "config/shared.h"
 #include "failover/backends.h"
 #include "failover/drain.h"
 #include "rule/paths.h"
@@ -20,7 +21,7 @@
 
 #define FINISH_STEP_MS 5
 
-static bool udp_is_wanted(const struct lb_config *config)
+bool lb_service_has_udp_rules(const struct lb_config *config)
 {
 	for (size_t i = 0; i < config->rules_count; i++)
 		if (lb_config_is_udp(&config->rules[i]))
@@ -34,7 +35,8 @@ bool lb_service_udp_asks_for_graft(const struct lb_config *config)
 		if (lb_config_is_udp(&config->rules[i]) &&
 		    !lb_rule_why_not(&config->rules[i], LB_CARRIER_GRAFT))
 			return true;
-	return false;
+	/* Passing reads the table in the kernel, and any reload may add the first UDP rule. */
+	return lb_config_shares_addresses(config);
 }
 
 /* Why the table gets no program. A rule of a later reload may ask for one. */
@@ -49,12 +51,13 @@ static enum lb_why udp_why_no_program(const struct lb_service *s, const struct l
 static int udp_open(struct lb_service *s, const struct lb_config *config, bool fresh, int handed_fd)
 {
 	const struct lb_udp_store_opts opts = {
-		.entries = udp_is_wanted(config) ? s->first->udp.max_flows : 0,
+		.entries = lb_service_has_udp_rules(config) ? s->first->udp.max_flows : 0,
 		.dir_fd = lb_instance_dir(s->instance),
 		.grafts = s->graft_table,
 		.why = udp_why_no_program(s, config),
 		.fresh = fresh,
 		.handed_fd = handed_fd,
+		.is_followed = lb_config_shares_addresses(s->first),
 	};
 	int err = lb_udp_store_open(&s->udp_store, &opts);
 
@@ -67,7 +70,7 @@ static int udp_open(struct lb_service *s, const struct lb_config *config, bool f
 static int udp_part_open(struct lb_service *s, struct lb_opening *o)
 {
 	/* The daemon that serves ends the flows that we do not want. A dead one cannot. */
-	return o->takeover && !udp_is_wanted(s->config)
+	return o->takeover && !lb_service_has_udp_rules(s->config)
 		       ? 0
 		       : udp_open(s, s->config, false, o->udp_table_fd);
 }
@@ -163,7 +166,7 @@ int lb_service_add_udp(struct lb_service *s, const struct lb_config *config)
 {
 	struct adding a = {.s = s};
 
-	if (!udp_is_wanted(config))
+	if (!lb_service_has_udp_rules(config))
 		return 0;
 	if (!s->udp_store) {
 		a.err = udp_open(s, config, true, -1);

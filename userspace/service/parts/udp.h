@@ -14,7 +14,8 @@ static inline uint32_t lb_service_udp_worker(const struct lb_service *s)
 	return s->workers_count - 1;
 }
 
-/* Whether a UDP rule of <config> may use the kernel's program. */
+bool lb_service_has_udp_rules(const struct lb_config *config);
+/* Whether <config> needs the kernel's program for UDP: to forward, or for its table. */
 bool lb_service_udp_asks_for_graft(const struct lb_config *config);
 /*
  * Lets the worker serve UDP, with the flows of the earlier daemon. <orderly>: that one has handed

@@ -13,6 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "backend/source/source.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
@@ -66,7 +67,8 @@ struct lb_nat_service {
 	struct lb_host_subscriber changes;
 	struct lb_timer check, sysctls;
 	struct lb_masquerade masquerade;
-	bool rerouted; /* routes or addresses have changed since the last check */
+	bool rerouted;     /* routes or addresses have changed since the last check */
+	uint64_t moved_ns; /* lb_sources_moved_ns() at the last change of routes */
 };
 
 /* --- this host -------------------------------------------------------------------------------- */
@@ -261,7 +263,8 @@ static void nat_on_sysctls_timer(struct lb_timer *t)
 static void nat_on_changes(struct lb_host_subscriber *s, unsigned int subjects)
 {
 	struct lb_nat_service *n = lb_container_of(s, struct lb_nat_service, changes);
-	bool settles = n->rerouted;
+	uint64_t moved_ns = lb_sources_moved_ns();
+	bool settles = n->rerouted, moved = moved_ns != n->moved_ns;
 
 	/* A new rule for connections to backends holds at once, not when their leases run out. */
 	if (subjects & LB_CHANGE_FILTERS) {
@@ -274,8 +277,12 @@ static void nat_on_changes(struct lb_host_subscriber *s, unsigned int subjects)
 	if (!(subjects & LB_CHANGE_ROUTING))
 		return;
 	n->rerouted = true;
-	/* No client may be answered in plain text against a new policy, or by a dead gateway. */
-	if (subjects & (LB_CHANGE_IPSEC | LB_CHANGE_NEIGHBOURS))
+	n->moved_ns = moved_ns;
+	/*
+	 * No client may be answered in plain text against a new policy, or by a dead gateway. Nor
+	 * may a SYN leave from a floating source that has gone, or without one that has come.
+	 */
+	if (subjects & (LB_CHANGE_IPSEC | LB_CHANGE_NEIGHBOURS) || moved)
 		nat_on_host_timer(&n->check);
 	else if (!settles)
 		lb_timer_start(n->thread.loop, &n->check, SETTLE_MS);

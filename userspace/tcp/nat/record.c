@@ -40,11 +40,11 @@ static enum lb_reason nat_record_reason_of_end(uint8_t end)
 }
 
 /* Counts a new flow, and unless <b> is NULL its connect, which took <us> and ended at <ns>. */
-static void nat_record_begin(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
-			     uint64_t us, uint64_t ns)
+static void nat_record_begin(struct lb_account *a, const struct lb_rule *rule,
+			     const struct lb_addr *own, struct lb_backend *b, uint64_t us,
+			     uint64_t ns)
 {
-	if (rule)
-		lb_count(&lb_account_of(a, rule)->connections, 1);
+	lb_account_client(a, rule, own);
 	if (b) {
 		__atomic_fetch_add(&b->counts.connections, 1, __ATOMIC_RELAXED);
 		lb_causes_connected(b, ns);
@@ -114,7 +114,7 @@ static void nat_record_refusal(struct lb_account *a, const struct lb_rule *rule,
 	lb_graft_fill_addr(r->ipv6, r->client, r->client_port, &client);
 	lb_graft_fill_addr(r->ipv6, r->own, r->own_port, &own);
 	line.id = lb_flow_id(&client, r->accept_ns);
-	nat_record_begin(a, rule, NULL, 0, 0);
+	nat_record_begin(a, rule, line.listener, NULL, 0, 0);
 	lb_account_end(a, rule, NULL, &line);
 }
 
@@ -147,13 +147,13 @@ void lb_nat_record_end(struct lb_account *a, struct lb_nat *nat, const struct lb
 		nat_record_refusal(a, owner->rule, r);
 		return;
 	}
-	nat_record_begin(a, owner->rule, b, r->connect_us, connected_ns);
+	lb_graft_fill_addr(r->ipv6, r->own, r->own_port, &own);
+	nat_record_begin(a, owner->rule, line.listener, b, r->connect_us, connected_ns);
 	if (line.answered)
 		lb_account_first_byte(a, owner->rule, b, line.first_byte_us);
 	if (connected)
 		lb_account_bytes(a, owner->rule, b, LB_CARRIER_NAT, line.bytes);
 	lb_graft_fill_addr(r->ipv6, r->client, r->client_port, &client);
-	lb_graft_fill_addr(r->ipv6, r->own, r->own_port, &own);
 	line.id = lb_flow_id(&client, r->accept_ns);
 	if (connected)
 		lb_rule_touch_client(owner->rule, &client, lb_loop_now_ms(a->loop));
@@ -166,7 +166,10 @@ void lb_nat_record_end(struct lb_account *a, struct lb_nat *nat, const struct lb
 void lb_nat_record_begin(struct lb_account *a, const struct lb_graft_owner *owner,
 			 const struct lb_graft *g)
 {
-	nat_record_begin(a, owner->rule, owner->backend, g->connect_us,
+	struct lb_addr own;
+
+	lb_graft_own(g, LB_LEG_CLIENT, &own);
+	nat_record_begin(a, owner->rule, &own, owner->backend, g->connect_us,
 			 g->accept_ns + g->connect_us * 1000ull);
 }
 

@@ -69,6 +69,7 @@
 #include "rule/paths.h"
 #include "tcp/session/admit.h"
 #include "tcp/session/connect.h"
+#include "tcp/session/copy.h"
 #include "tcp/session/proxy_protocol_stage.h"
 #include "tcp/session/recheck.h"
 #include "tcp/session/recovery.h"
@@ -400,8 +401,8 @@ void lb_session_new(struct lb_flow_env *env, const struct lb_rule *rule, int fd,
 	struct lb_leg *leg;
 
 	lb_count(&counters->sessions, 1);
-	lb_count(&counters->connections, 1);
 	if (!s) {
+		lb_account_client(&env->account, rule, NULL);
 		lb_count(&counters->ends[LB_REASON_FULL], 1);
 		close(fd);
 		return;
@@ -409,6 +410,7 @@ void lb_session_new(struct lb_flow_env *env, const struct lb_rule *rule, int fd,
 	s->accept_ns = lb_loop_stamp_ns(env->carrier.loop);
 	s->has_token = has_token;
 	lb_session_locate(s, fd);
+	lb_account_client(&env->account, rule, &s->local);
 	session_enlist(s);
 	leg = &s->pair.leg[LB_LEG_CLIENT];
 	if (lb_watch_add(env->carrier.loop, &leg->watch, fd, LB_LEG_EVENTS, session_on_leg_event)) {
@@ -444,6 +446,8 @@ static void session_close_leg(struct lb_session *s, struct lb_leg *leg, bool cle
 
 void lb_session_let_go(struct lb_session *s)
 {
+	if (s->has_copy)
+		lb_session_end_copy(s);
 	lb_user_timeout_end(s);
 	lb_ports_close(&s->ports);
 	lb_walk_pass_over(s->env, &s->node);

@@ -102,6 +102,8 @@ struct lb_session {
 	bool carrying;
 	bool closed;
 	bool first_counted;     /* the time to the backend's first byte is in the counters */
+	bool has_copy;          /* see copy.h */
+	uint32_t copied_ms;     /* when copy.c has last tried to make one; 0: never */
 	uint32_t hello_awaited; /* bytes of the ClientHello to wait for (SO_RCVLOWAT); 0: any */
 	uint32_t hello_looked;  /* bytes of the ClientHello peeked at, in all looks together */
 	char *sni;              /* the server name in it; NULL: it has none, or nothing needs it */

@@ -8,6 +8,7 @@
 #include "kernel/sockmap/tables.h"
 #include "tcp/session/session.h"
 #include "tcp/session/target.h"
+#include "tcp/sockets/sockmap/leave.h"
 #include "tcp/sockets/sockmap/sockmap.h"
 #include "tcp/table/repair.h"
 #include "tcp/table/table.h"
@@ -186,6 +187,27 @@ static bool sessions_close(const struct lb_flow_ref *f, enum lb_reason reason)
 	return true;
 }
 
+/*
+ * With `auto`, a flow with a distant peer keeps its sockets, because a graft would slow it down.
+ * That is better than its end. The caller repeats this, since leaving sockmap may take some tries.
+ */
+static void sessions_demand_graft(const struct lb_flow_ref *f)
+{
+	struct lb_session *s = f->item;
+	struct lb_pair *p = &s->pair;
+
+	if (!s->carrying || p->reset.on || !lb_carrier_shuns_graft(p))
+		return;
+	f->at->spent += LB_FLOW_PRICE_OF_ASKING;
+	if (p->carrier == &lb_sockmap) {
+		if (lb_sockmap_leave(p))
+			return;
+		lb_session_count_bytes(s);
+		lb_sockmap_become_relay(p);
+	}
+	lb_carrier_demand_graft(p);
+}
+
 static void sessions_follow(const struct lb_flow_ref *f, unsigned int changes)
 {
 	const struct lb_session *s = f->item;
@@ -194,7 +216,10 @@ static void sessions_follow(const struct lb_flow_ref *f, unsigned int changes)
 		changes &= ~LB_FLOW_NEW_CLIENT_LIMIT;
 	if (changes & (LB_FLOW_NEW_BANDWIDTH | LB_FLOW_NEW_CLIENT_LIMIT))
 		f->at->spent += LB_FLOW_PRICE_OF_ASKING;
-	lb_session_follow(f->item, changes);
+	if (changes == LB_FLOW_NODE_LEAVES)
+		sessions_demand_graft(f);
+	else
+		lb_session_follow(f->item, changes);
 }
 
 const struct lb_flow_store_ops lb_session_store_ops = {
@@ -206,5 +231,6 @@ const struct lb_flow_store_ops lb_session_store_ops = {
 	.cut = sessions_cut,
 	.close = sessions_close,
 	.follow = sessions_follow,
-	.follows = LB_FLOW_NEW_TIMEOUTS | LB_FLOW_NEW_BANDWIDTH | LB_FLOW_NEW_CLIENT_LIMIT,
+	.follows = LB_FLOW_NEW_TIMEOUTS | LB_FLOW_NEW_BANDWIDTH | LB_FLOW_NEW_CLIENT_LIMIT |
+		   LB_FLOW_NODE_LEAVES,
 };

@@ -166,6 +166,24 @@ void lb_carrier_resume(struct lb_pair *p)
 	p->carrier->event(p, 0, 0);
 }
 
+bool lb_carrier_shuns_graft(const struct lb_pair *p)
+{
+	if (p->acceleration != LB_ACCELERATION_AUTO || p->graft.demanded || p->dir[0].budget)
+		return false;
+	return p->graft.state == LB_PAIR_GRAFT_OFF ? p->why == LB_WHY_DISTANCE
+						   : p->graft.state != LB_PAIR_GRAFT_CARRIED;
+}
+
+void lb_carrier_demand_graft(struct lb_pair *p)
+{
+	p->graft.demanded = true;
+	if (p->graft.state == LB_PAIR_GRAFT_OFF) {
+		p->graft.state = LB_PAIR_GRAFT_OPEN;
+		p->why = LB_WHY_SHORT;
+	}
+	lb_carrier_again(p);
+}
+
 void lb_carrier_look_again(struct lb_pair *p)
 {
 	/* For pairs on sockmap, sockmap/memory.c sets the receive windows. */

@@ -280,6 +280,7 @@ struct lb_pair {
 	/* Graft: the pair's way from relay to an entry in the table of grafts. */
 	struct lb_pair_graft_state {
 		enum lb_pair_graft state;
+		bool demanded;     /* see lb_carrier_demand_graft() */
 		uint32_t entry;    /* its number in the table, while WATCHED or CARRIED */
 		uint32_t in[2];    /* by leg: sequence number of the peer's first byte */
 		uint32_t out[2];   /* by leg: sequence number of our first byte */
@@ -370,6 +371,11 @@ void lb_carrier_begin(struct lb_pair *p);
  * already.
  */
 void lb_carrier_resume(struct lb_pair *p);
+
+/* Whether the pair is not grafted only because that does not pay, or not yet. */
+bool lb_carrier_shuns_graft(const struct lb_pair *p);
+/* Grafts such a pair soon, even if that slows it down. It must be on relay. */
+void lb_carrier_demand_graft(struct lb_pair *p);
 
 /* To be called when the rates of the pair's budgets have changed. The pair may end in this call. */
 void lb_carrier_look_again(struct lb_pair *p);

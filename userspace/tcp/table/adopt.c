@@ -10,6 +10,7 @@
 #include "tcp/table/conntrack.h"
 #include "tcp/table/handle.h"
 #include "tcp/table/limits.h"
+#include "tcp/table/note.h"
 
 enum foreign {
 	OURS,
@@ -64,15 +65,23 @@ static void adopt_guard_header(struct lb_graft *g, const struct lb_rule *rule)
 			      backend->seq_end - (uint32_t)backend->bytes);
 }
 
+void lb_flow_table_open(struct lb_flow_table *ft, uint32_t entry)
+{
+	struct lb_addr peer;
+
+	lb_account_open(ft->opts.account, table_owner_of(ft, entry)->rule, 1);
+	lb_graft_peer(table_entry_of(ft, entry), LB_LEG_BACKEND, &peer);
+	adopt_take_port(ft, entry, &peer);
+	lb_graft_note_adopt(ft->grafts, entry);
+	table_owner_of(ft, entry)->copied = true;
+}
+
 /* Keeps the flow of <entry>, which the limits count already. */
 static void adopt_entered(struct lb_flow_table *ft, uint32_t entry)
 {
 	struct lb_graft *g = table_entry_of(ft, entry);
-	struct lb_addr peer;
 
-	lb_account_open(ft->opts.account, table_owner_of(ft, entry)->rule, 1);
-	lb_graft_peer(g, LB_LEG_BACKEND, &peer);
-	adopt_take_port(ft, entry, &peer);
+	lb_flow_table_open(ft, entry);
 	lb_graft_conntrack_adopt(g);
 	g->due_ns = 0;
 	g->end_reason = 0;
@@ -136,6 +145,7 @@ static void adopt_lingering(struct lb_flow_table *ft, uint32_t entry)
 
 	lb_graft_peer(table_entry_of(ft, entry), LB_LEG_BACKEND, &peer);
 	adopt_take_port(ft, entry, &peer);
+	lb_graft_note_adopt(ft->grafts, entry);
 	lb_flow_table_queue(ft, entry);
 }
 

@@ -11,6 +11,8 @@
 
 #include <errno.h>
 
+#include <lb/catch_up.h>
+
 #include "base/clock.h"
 #include "host/conntrack.h"
 #include "tcp/table/check/keepalive.h"
@@ -40,7 +42,7 @@ static bool close_is_settled(const struct lb_graft *g)
 	for (unsigned int i = 0; i < 2; i++)
 		if (lb_graft_owes_ack(g, i) || lb_graft_is_window_closed(g, i))
 			return false;
-	return true;
+	return !lb_graft_lags(g);
 }
 
 bool lb_graft_is_busy(const struct lb_graft *g)

@@ -19,6 +19,7 @@
 #include "tcp/table/events.h"
 #include "tcp/table/handle.h"
 #include "tcp/table/limits.h"
+#include "tcp/table/note.h"
 #include "tcp/table/record.h"
 
 /*
@@ -35,10 +36,15 @@
 static void end_write_down(struct lb_flow_table *ft, uint32_t entry)
 {
 	struct lb_graft *g = table_entry_of(ft, entry);
+	unsigned int unheard = lb_graft_unheard_survivor(g, table_note_of(ft, entry));
 
+	if (unheard)
+		lb_stale_resets_send(&ft->resets, g, unheard);
+	lb_graft_note_settle(g, table_note_of(ft, entry));
 	lb_flow_table_count_bytes(ft, entry);
-	lb_graft_record_end(ft->opts.account, table_owner_of(ft, entry), g, ft->grafts->snis[entry],
-			    table_now_ns(ft));
+	lb_graft_record_end(ft->opts.account, table_owner_of(ft, entry), table_note_of(ft, entry),
+			    g, ft->grafts->snis[entry], table_now_ns(ft));
+	lb_flow_table_end_copy(ft, entry, true);
 	lb_flow_table_leave(ft, entry);
 	g->owner = LB_GRAFT_LINGERS;
 }
@@ -76,9 +82,29 @@ static void end_write_off(struct lb_flow_table *ft, uint32_t entry, enum lb_reas
 
 void lb_flow_table_end(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason)
 {
+	lb_stale_resets_prepare(table_entry_of(ft, entry));
 	lb_graft_unhook(ft->grafts, entry);
-	lb_graft_reset_peers(table_entry_of(ft, entry));
+	lb_stale_resets_send(&ft->resets, table_entry_of(ft, entry), LB_GRAFT_BOTH_LEGS);
 	end_write_off(ft, entry, reason);
+}
+
+void lb_flow_table_give_up(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason)
+{
+	lb_graft_unhook(ft->grafts, entry);
+	end_write_off(ft, entry, reason);
+}
+
+void lb_flow_table_drop(struct lb_flow_table *ft, uint32_t entry)
+{
+	struct lb_graft *g = table_entry_of(ft, entry);
+
+	lb_graft_unhook(ft->grafts, entry);
+	lb_account_open(ft->opts.account, table_owner_of(ft, entry)->rule, -1);
+	lb_flow_table_end_copy(ft, entry, false);
+	lb_flow_table_leave(ft, entry);
+	g->owner = LB_GRAFT_LINGERS;
+	if (!g->due_ns)
+		end_remove(ft, entry);
 }
 
 static void end_arm_due(struct lb_flow_table *ft, uint64_t pause_ms)
@@ -104,6 +130,9 @@ static void end_linger(struct lb_flow_table *ft, uint32_t entry)
 	struct lb_graft *g = table_entry_of(ft, entry);
 
 	g->due_ns = table_now_ns(ft) + LB_GRAFT_LINGER_NS;
+	for (unsigned int i = 0; i < 2; i++)
+		if (lb_graft_unheard_survivor(g, table_note_of(ft, entry)) >> i & 1)
+			(void)lb_graft_prompt_peer(g, i);
 	/* When both FINs are acknowledged, the end is certain. A reset may still turn out to be
 	 * forged, so such a flow is logged after its linger. */
 	if (g->owner == LB_GRAFT_KEPT && lb_graft_has_closed(g))
@@ -319,6 +348,7 @@ void lb_flow_table_init_ends(struct lb_flow_table *ft)
 	lb_rota_init_seat(&ft->ring, lb_flow_events_rota(ft->grafts->events), ft->opts.shard.index,
 			  ft->loop, end_on_ring);
 	lb_closed_clients_init(&ft->closed, ft->grafts->table, ft->loop);
+	lb_stale_resets_init(&ft->resets, ft->grafts->table, ft->loop);
 	lb_timer_init(&ft->due, end_on_due);
 	lb_timer_init(&ft->soon, end_on_soon);
 }
@@ -334,5 +364,6 @@ void lb_flow_table_stop_ends(struct lb_flow_table *ft)
 	lb_timer_stop(ft->loop, &ft->soon);
 	ft->early_count = 0;
 	lb_closed_clients_stop(&ft->closed);
+	lb_stale_resets_stop(&ft->resets);
 	lb_rota_leave(&ft->ring);
 }

@@ -8,6 +8,8 @@
 #include <sys/eventfd.h>
 #include <sys/param.h>
 
+#include <lb/catch_up.h>
+
 #include "backend/failed_tries.h"
 #include "backend/source/ports.h"
 #include "base/addr.h"
@@ -28,19 +30,33 @@
 #define SAMPLES    256u
 #define LOOK_EVERY 64u
 
+/* Puts <entry> at the end of the queue of free entries. The caller holds the lock. */
+static void grafts_queue(struct lb_grafts *g, uint32_t entry)
+{
+	g->free[(g->free_first + g->free_count++) % lb_graft_table_entries(g->table)] = entry;
+}
+
+/* Takes the entry that has been free for longest. The caller holds the lock. 0 or -ENOSPC. */
+static int grafts_dequeue(struct lb_grafts *g, uint32_t *ret)
+{
+	if (!g->free_count)
+		return lb_graft_table_take_back(g->table, ret) ? -ENOSPC : 0;
+	*ret = g->free[g->free_first];
+	g->free_first = (g->free_first + 1) % lb_graft_table_entries(g->table);
+	g->free_count--;
+	return 0;
+}
+
 static void grafts_count_free(struct lb_grafts *g)
 {
 	g->free_count = 0;
 	g->known = lb_graft_table_entries_made(g->table);
-	/*
-	 * Low numbers are taken first, so that the used part of the table stays compact in dumps.
-	 */
-	for (uint32_t i = g->known; i-- > 0;) {
+	for (uint32_t i = 0; i < g->known; i++) {
 		const struct lb_graft *e = lb_graft_table_entry(g->table, i);
 
 		if (e->stage == LB_GRAFT_FREE && e->owner != LB_GRAFT_BY_PROGRAM &&
 		    !(g->foreign && g->foreign[i]))
-			g->free[g->free_count++] = i;
+			grafts_queue(g, i);
 	}
 }
 
@@ -177,38 +193,22 @@ void lb_grafts_grow(struct lb_grafts *g)
 		return;
 	made = lb_graft_table_entries_made(g->table);
 	pthread_mutex_lock(&g->lock);
-	for (uint32_t i = made; i-- > g->known;)
-		g->free[g->free_count++] = i;
+	for (uint32_t i = g->known; i < made; i++)
+		grafts_queue(g, i);
 	g->known = made;
 	pthread_mutex_unlock(&g->lock);
 }
 
-/* Takes a free entry back from the path `nat`. The caller holds the lock. */
-static void grafts_refill(struct lb_grafts *g)
-{
-	uint32_t entry;
-
-	if (lb_graft_table_take_back(g->table, &entry))
-		return;
-	memset(lb_graft_table_entry(g->table, entry), 0, sizeof(struct lb_graft));
-	g->free[g->free_count++] = entry;
-}
-
 int lb_grafts_get(struct lb_grafts *g, uint32_t *ret)
 {
-	int err = -ENOSPC;
+	int err;
 
 	pthread_mutex_lock(&g->lock);
 	if (g->free_count % LOOK_EVERY == 0)
 		lb_grafts_provide(g);
-	if (!g->lent && !g->free_count)
-		grafts_refill(g);
-	if (g->lent) {
-		err = -EBUSY;
-	} else if (g->free_count) {
-		*ret = g->free[--g->free_count];
-		err = 0;
-	}
+	err = g->lent ? -EBUSY : grafts_dequeue(g, ret);
+	if (!err)
+		memset(lb_graft_table_entry(g->table, *ret), 0, sizeof(struct lb_graft));
 	pthread_mutex_unlock(&g->lock);
 	return err;
 }
@@ -227,14 +227,14 @@ void lb_grafts_put(struct lb_grafts *g, uint32_t entry)
 	memset(e, 0, sizeof(*e));
 	/* While the entries are lent, the daemon that has them finds this one by itself. */
 	if (!g->lent)
-		g->free[g->free_count++] = entry;
+		grafts_queue(g, entry);
 	pthread_mutex_unlock(&g->lock);
 }
 
 void lb_grafts_add_free(struct lb_grafts *g, uint32_t entry)
 {
 	pthread_mutex_lock(&g->lock);
-	g->free[g->free_count++] = entry;
+	grafts_queue(g, entry);
 	pthread_mutex_unlock(&g->lock);
 }
 
@@ -343,6 +343,10 @@ static void grafts_reset_peer(const struct lb_graft *g, unsigned int leg)
 	struct lb_graft_connection c;
 
 	lb_graft_connection_of(g, leg, &c);
+	if (lb_graft_is_stale(g))
+		(void)lb_graft_socket_nudge(
+			&(struct lb_graft_connection){c.own, c.peer, .bare = true}, to->ack_max,
+			to->seq_end, NULL);
 	if ((int32_t)(sent - to->edge) > 0)
 		sent = to->edge;
 	if ((int32_t)(sent - to->ack_max) > 0)
@@ -354,13 +358,15 @@ static void grafts_reset_peer(const struct lb_graft *g, unsigned int leg)
  * A peer that expects a number in between answers with an ACK, which our stack resets. A firewall
  * lets both pass only while conntrack knows the connection, so its entry stays until it expires.
  */
-void lb_graft_reset_peers(const struct lb_graft *g)
+void lb_graft_reset_legs(const struct lb_graft *g, unsigned int legs)
 {
 	bool used = lb_conntrack_is_used();
 
 	for (unsigned int i = 0; i < 2; i++) {
 		struct lb_tuple tuple;
 
+		if (!(legs >> i & 1))
+			continue;
 		lb_graft_tuple(g, i, &tuple);
 		lb_conntrack_expect(&tuple, i == LB_LEG_BACKEND);
 		grafts_reset_peer(g, i);
@@ -368,6 +374,11 @@ void lb_graft_reset_peers(const struct lb_graft *g)
 		if (!used)
 			lb_conntrack_forget(&tuple);
 	}
+}
+
+void lb_graft_reset_peers(const struct lb_graft *g)
+{
+	lb_graft_reset_legs(g, LB_GRAFT_BOTH_LEGS);
 }
 
 /*
@@ -391,6 +402,7 @@ static int grafts_send_old_data(const struct lb_graft *g, unsigned int leg, uint
 
 	lb_graft_connection_of(g, leg, &c);
 	c.echo_bytes = echo_bytes;
+	c.bare = lb_graft_is_stale(g);
 	return send(&c, g->leg[leg].ack_max, g->leg[leg].seq_end, has_tsval ? &tsval : NULL);
 }
 

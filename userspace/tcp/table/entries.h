@@ -39,12 +39,16 @@ struct lb_graft_owner {
 	 */
 	bool counted;
 	bool client_waits; /* its client is left to lb_flow_table_inherit_client() */
-	bool checked;      /* the sweep has visited the flow */
-	bool astray;       /* its route has long been one that it cannot follow */
+	bool checked : 1;  /* the sweep has visited the flow */
+	bool has_note : 1; /* see note.h */
+	bool copied : 1;   /* another node may have a copy of it */
+	bool astray : 1;   /* its route has long been one that it cannot follow */
 	uint32_t astray_s; /* when that will be so, see lb_graft_is_astray(); 0: not ahead */
 	uint32_t asked; /* the last change of routes that the flow table has handled; 0: none yet */
 	uint32_t claim_s; /* with LB_GRAFT_ON_CLAIM: when the port has to be held */
 };
+
+_Static_assert(sizeof(struct lb_graft_owner) <= 64, "each flow has one");
 
 struct lb_graft_slots {
 	void (*leave)(struct lb_graft_slots *slots);
@@ -64,9 +68,9 @@ struct lb_grafts {
 	uint32_t *conntrack_s; /* by entry: when conntrack has to be updated; 0: now */
 	struct lb_graft_config config;
 	pthread_mutex_t lock;
-	uint32_t *free; /* stack of entry numbers, under <lock> */
-	uint32_t free_count;
-	uint32_t known; /* under <lock>: entries from here on were never on the stack */
+	uint32_t *free; /* a queue of entry numbers in a ring, under <lock> */
+	uint32_t free_first, free_count;
+	uint32_t known; /* under <lock>: entries from here on were never in the queue */
 	/*
 	 * By entry, not 0: an earlier daemon may still use it, however it looks. NULL: none does.
 	 */
@@ -76,9 +80,10 @@ struct lb_grafts {
 	struct lb_graft_trust trust;
 	/* Atomic: another daemon hands out the entries, and has the flows without a session. */
 	bool lent;
-	bool spares_ports;    /* atomic: see lb_nat_flows_note_masquerading() */
-	uint64_t kept;        /* atomic: flows without a session */
-	uint64_t kept_of_nat; /* atomic: those of <kept> that began on the path `nat` */
+	bool spares_ports;     /* atomic: see lb_nat_flows_note_masquerading() */
+	uint64_t kept;         /* atomic: flows without a session */
+	uint64_t kept_of_nat;  /* atomic: those of <kept> that began on the path `nat` */
+	uint64_t inherited_ns; /* atomic: when a flow of another node last came */
 	/* The first flow table makes these two, and <foreign>, for all. */
 	struct lb_flows_away *away; /* flows that another daemon has */
 	struct lb_flow_events *events;
@@ -92,8 +97,8 @@ int lb_grafts_new(struct lb_grafts **ret, struct lb_graft_table *table,
 /* *grafts may be NULL. */
 void lb_grafts_free(struct lb_grafts **grafts);
 /*
- * Rebuilds the stack of free entries from their stages. Entries that belong to the path of lb/nat.h
- * are not on it. After adoption, before workers run.
+ * Rebuilds the queue of free entries from their stages. Entries that belong to the path of lb/nat.h
+ * are not in it. After adoption, before workers run.
  */
 void lb_grafts_count_free(struct lb_grafts *g);
 /*
@@ -119,7 +124,11 @@ void lb_grafts_fit_index(const struct lb_grafts *g);
 void lb_grafts_grow(struct lb_grafts *g);
 /*
  * Takes a free entry, if necessary from the path `nat`. 0; -ENOSPC when all are taken; -EBUSY when
- * they are lent. lb_grafts_put() zeroes an entry before it can be taken again. Any thread.
+ * they are lent. Any thread.
+ *
+ * lb_grafts_put() zeroes an entry, but a BPF program that has just found it may write into it
+ * afterwards. So lb_grafts_get() takes the entry that has been free for longest, and zeroes it
+ * again.
  */
 int lb_grafts_get(struct lb_grafts *g, uint32_t *ret);
 void lb_grafts_put(struct lb_grafts *g, uint32_t entry);
@@ -143,6 +152,9 @@ void lb_graft_connection_of(const struct lb_graft *g, unsigned int leg,
 			    struct lb_graft_connection *ret);
 /* Sends a RST to both peers, with the sequence numbers they expect. Any thread. */
 void lb_graft_reset_peers(const struct lb_graft *g);
+/* The same for the peers on <legs>, which has a bit for each leg. */
+void lb_graft_reset_legs(const struct lb_graft *g, unsigned int legs);
+#define LB_GRAFT_BOTH_LEGS 3u
 /* Makes leg <leg>'s peer tell its acknowledgement and its window. 0 or -errno. Any thread. */
 int lb_graft_nudge_peer(const struct lb_graft *g, unsigned int leg);
 /*

@@ -6,6 +6,9 @@
 #include "host/host.h"
 #include "tcp/table/check/check.h"
 #include "tcp/table/closed.h"
+#include "tcp/table/copy.h"
+#include "tcp/table/note.h"
+#include "tcp/table/reset.h"
 #include "tcp/table/table.h"
 
 /* Number of route changes whose scopes are remembered: a power of two. */
@@ -18,6 +21,8 @@ struct lb_flow_table {
 	struct lb_loop *loop;
 	struct lb_rota_seat ring;
 	struct lb_closed_clients closed;
+	struct lb_stale_resets resets;
+	struct lb_flow_copies copies;
 	struct lb_host_subscriber changes;
 	struct lb_timer sweep, due, soon;
 	uint32_t at;      /* position in the shard of the next entry to visit */
@@ -92,6 +97,11 @@ static inline struct lb_graft_owner *table_owner_of(struct lb_flow_table *ft, ui
 	return lb_grafts_owner(ft->grafts, entry);
 }
 
+static inline struct lb_graft_note *table_note_of(struct lb_flow_table *ft, uint32_t entry)
+{
+	return lb_graft_note_of(ft->grafts, entry);
+}
+
 /* Begins to load what a visit of <entry> reads. Packets write it on other CPUs. */
 static inline void table_prefetch(struct lb_flow_table *ft, uint32_t entry)
 {
@@ -136,11 +146,17 @@ void lb_flow_table_stop_ends(struct lb_flow_table *ft);
 bool lb_flow_table_settle(struct lb_flow_table *ft, uint32_t entry);
 /* Logs a flow that has ended at once, not after its linger. */
 void lb_flow_table_log_now(struct lb_flow_table *ft, uint32_t entry);
+/* Ends a flow with <reason> and without a packet, because it may live on at another node. */
+void lb_flow_table_give_up(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason);
+/* Removes a flow that another node has now, without a packet and without a line in the log. */
+void lb_flow_table_drop(struct lb_flow_table *ft, uint32_t entry);
 /* Removes the lingering <entry> at its <due_ns>. */
 void lb_flow_table_queue(struct lb_flow_table *ft, uint32_t entry);
 
 /* --- adopt.c ---------------------------------------------------------------------------------- */
 
+/* Counts a flow that has entered the limits as open, and takes its port. It has not begun here. */
+void lb_flow_table_open(struct lb_flow_table *ft, uint32_t entry);
 /* Adopts or frees all entries of the shard. The last shard then counts the free ones. */
 void lb_flow_table_adopt_all(struct lb_flow_table *ft);
 /* Adopts the flows again that were handed over. */

@@ -7,8 +7,6 @@
 #include <errno.h>
 #include <sys/param.h>
 
-#include <lb/graft.h>
-
 static uint64_t record_load64(const __u64 *v)
 {
 	return __atomic_load_n(v, __ATOMIC_RELAXED);
@@ -39,16 +37,19 @@ enum lb_why lb_graft_why(const struct lb_graft *g)
 }
 
 void lb_graft_count_bytes(struct lb_account *a, const struct lb_graft_owner *owner,
-			  struct lb_graft *g)
+			  const struct lb_graft_note *note, struct lb_graft *g)
 {
 	uint64_t moved[2], us;
 
-	if (!g->first_counted && lb_graft_first_byte(g, &us)) {
+	if (!g->first_counted && lb_graft_answer_us(g, note, &us)) {
 		g->first_counted = true;
 		lb_account_first_byte(a, owner->rule, owner->backend, us);
 	}
 	for (unsigned int d = 0; d < 2; d++) {
-		moved[d] = record_load64(&g->leg[d].bytes) - g->counted_bytes[d];
+		uint64_t bytes = record_load64(&g->leg[d].bytes);
+
+		/* A byte may turn out to have been a FIN (lb/catch_up.h). */
+		moved[d] = bytes - MIN(bytes, g->counted_bytes[d]);
 		g->counted_bytes[d] += moved[d];
 	}
 	lb_account_bytes(a, owner->rule, owner->backend, lb_graft_carrier(g), moved);
@@ -77,7 +78,8 @@ static enum lb_reason record_reason_of(const struct lb_graft *g)
 }
 
 void lb_graft_record_end(struct lb_account *a, const struct lb_graft_owner *owner,
-			 const struct lb_graft *g, const char *sni, uint64_t now_ns)
+			 const struct lb_graft_note *note, const struct lb_graft *g,
+			 const char *sni, uint64_t now_ns)
 {
 	struct lb_addr client, own, peer;
 	struct lb_flow_record r = {
@@ -89,7 +91,7 @@ void lb_graft_record_end(struct lb_account *a, const struct lb_graft_owner *owne
 		.why = lb_graft_why(g),
 		.reason = record_reason_of(g),
 		.bytes = {record_load64(&g->leg[0].bytes), record_load64(&g->leg[1].bytes)},
-		.duration_ms = (now_ns - g->accept_ns) / 1000000,
+		.duration_ms = lb_graft_age_ns(g, note, now_ns) / 1000000,
 		.connect_us = g->connect_us,
 		.connected = true,
 		.tries = record_tries(owner, g),
@@ -101,14 +103,14 @@ void lb_graft_record_end(struct lb_account *a, const struct lb_graft_owner *owne
 	    (r.reason == LB_REASON_RESET_BY_CLIENT || r.reason == LB_REASON_RESET_BY_BACKEND))
 		r.error = ETIMEDOUT;
 
-	r.answered = lb_graft_first_byte(g, &r.first_byte_us);
+	r.answered = lb_graft_answer_us(g, note, &r.first_byte_us);
 	/* The flow ended with its last packet, not when the linger was over. */
 	if (!g->end_reason) {
-		r.duration_ms = lb_graft_duration_ms(g->accept_ns, lb_graft_last_packet_ns(g));
+		r.duration_ms = lb_graft_age_ns(g, note, lb_graft_last_packet_ns(g)) / 1000000;
 		r.ago_ms = lb_graft_duration_ms(lb_graft_last_packet_ns(g), now_ns);
 	}
 	lb_graft_client(g, &client);
-	r.id = lb_flow_id(&client, g->accept_ns);
+	r.id = lb_graft_id(g, note);
 	lb_graft_own(g, LB_LEG_CLIENT, &own);
 	lb_graft_peer(g, LB_LEG_BACKEND, &peer);
 	lb_account_end(a, owner->rule, owner->backend, &r);

@@ -402,14 +402,14 @@ static int socket_send_old(const struct lb_graft_connection *c, uint32_t seq, ui
 {
 	static char old[LB_GRAFT_MTU_MAX]; /* never written */
 	int mss = len > 1 ? (int)len + OPTION_BYTES : 0;
-	int fd = socket_stand_in(c, seq - 1 - len, ack, mss), err;
+	int fd = socket_stand_in(c, c->bare ? seq : seq - 1 - len, ack, mss), err;
 
 	if (fd < 0)
 		return fd;
 	err = socket_equip(fd, ack, len, tsval);
 	if (!err)
-		err = socket_set(fd, TCP_REPAIR, TCP_REPAIR_OFF_NO_WP);
-	if (!err && send(fd, old, len, MSG_NOSIGNAL) < 0)
+		err = socket_set(fd, TCP_REPAIR, c->bare ? TCP_REPAIR_OFF : TCP_REPAIR_OFF_NO_WP);
+	if (!err && !c->bare && send(fd, old, len, MSG_NOSIGNAL) < 0)
 		err = -errno;
 	lb_graft_socket_vanish(fd);
 	return err;

@@ -25,6 +25,8 @@ struct lb_graft_connection {
 	bool transparent; /* <own> has a client's address */
 	/* The payload for lb_graft_socket_echo(), if that is more than LB_GRAFT_ECHO_BYTES. */
 	uint32_t echo_bytes;
+	/* The numbers may be 4 GiB old, so a probe has no payload: the peer might accept it. */
+	bool bare;
 };
 
 /* Whether the socket has a client's address (IP_TRANSPARENT). */

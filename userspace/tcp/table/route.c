@@ -77,6 +77,24 @@ enum lb_why lb_graft_renew_route(struct lb_graft_table *table, struct lb_graft *
 	return LB_WHY_NONE;
 }
 
+enum lb_why lb_graft_make_routes(struct lb_graft_table *table, struct lb_graft *g)
+{
+	for (unsigned int i = 0; i < 2; i++) {
+		struct lb_tuple tuple;
+		struct lb_route route;
+		enum lb_why why;
+
+		lb_graft_tuple(g, i ^ 1, &tuple);
+		why = lb_graft_find_route(table, &tuple, &route);
+		if (why != LB_WHY_NONE)
+			return why;
+		if (route.mtu < g->leg[i].mtu)
+			return LB_WHY_MSS;
+		reroute_set(&g->leg[i], &route);
+	}
+	return LB_WHY_NONE;
+}
+
 bool lb_graft_is_astray(struct lb_graft_table *table, const struct lb_graft *g, unsigned int leg)
 {
 	struct lb_tuple tuple;

@@ -20,6 +20,8 @@ enum lb_why lb_graft_find_route(struct lb_graft_table *table, const struct lb_tu
  */
 enum lb_why lb_graft_renew_route(struct lb_graft_table *table, struct lb_graft *g,
 				 unsigned int leg);
+/* Gives an entry that is not in the table yet its routes. Returns the same reasons. */
+enum lb_why lb_graft_make_routes(struct lb_graft_table *table, struct lb_graft *g);
 /*
  * After LB_WHY_ROUTE or LB_WHY_MSS: whether the route leads another way, which the flow cannot
  * take: into a tunnel, or over an interface with a smaller MTU. Such may be the default route,

@@ -5,6 +5,7 @@
 #include "tcp/table/close.h"
 #include "tcp/table/handle.h"
 #include "tcp/table/limits.h"
+#include "tcp/table/note.h"
 #include "tcp/table/record.h"
 
 /* Closing a flow takes two sockets for a moment, some 200 microseconds. */
@@ -106,13 +107,15 @@ static uint64_t table_under_way(const struct lb_graft *g, unsigned int d)
 
 static void table_snapshot(const struct lb_flow_ref *f, struct lb_flow_snapshot *ret)
 {
+	const struct lb_graft_note *note = table_note_of(table_of(f->store), f->index);
 	const struct lb_graft *g = f->item;
 
 	*ret = (struct lb_flow_snapshot){
+		.id = note ? note->id : 0,
 		.state = LB_FLOW_CARRIED,
 		.carrier = lb_graft_carrier(g),
 		.why = lb_graft_why(g),
-		.accept_ns = g->accept_ns,
+		.accept_ns = g->accept_ns - (note ? note->earlier_ns : 0), /* may wrap around */
 		.last_ns = lb_graft_last_data_ns(g),
 		.busy = lb_graft_is_busy(g),
 		.handshake_us = g->connect_us,
@@ -179,6 +182,26 @@ static void table_follow(const struct lb_flow_ref *f, unsigned int changes)
 	lb_flow_table_count_client(table_of(f->store), f->index);
 }
 
+static bool table_can_copy(const struct lb_flow_ref *f)
+{
+	return lb_flow_table_can_copy(table_of(f->store), f->index);
+}
+
+static bool table_copy(const struct lb_flow_ref *f, struct lb_copy *ret)
+{
+	return lb_flow_table_copy(table_of(f->store), f->index, ret);
+}
+
+static int table_inherit(struct lb_flow_store *store, const struct lb_copy *copy)
+{
+	return lb_flow_table_inherit(table_of(store), copy);
+}
+
+static int table_forget(struct lb_flow_store *store, const struct lb_copy *copy)
+{
+	return lb_flow_table_forget(table_of(store), copy);
+}
+
 const struct lb_flow_store_ops lb_flow_table_store_ops = {
 	.slice = table_slice,
 	.snapshot = table_snapshot,
@@ -189,5 +212,10 @@ const struct lb_flow_store_ops lb_flow_table_store_ops = {
 	.close = table_close,
 	.follow = table_follow,
 	.follows = LB_FLOW_NEW_CLIENT_LIMIT,
+	.copy = table_copy,
+	.inherit = table_inherit,
+	.forget = table_forget,
+	.copy_kind = LB_COPY_TCP,
+	.can_copy = table_can_copy,
 	.is_last = true,
 };

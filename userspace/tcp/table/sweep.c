@@ -8,8 +8,10 @@
 
 #include "base/cleanup.h"
 #include "base/log.h"
+#include "tcp/table/check/keepalive.h"
 #include "tcp/table/conntrack.h"
 #include "tcp/table/handle.h"
+#include "tcp/table/note.h"
 #include "tcp/table/route.h"
 
 #define SWEEP_MS    1000u
@@ -24,6 +26,7 @@
 #define SLICE            256u
 #define PRICE_OF_ASKING  8u
 #define PRICE_OF_HOLDING 1u
+#define PRICE_OF_COPYING 1u
 /* An entry is loaded so many visits before its own. */
 #define AHEAD 8u
 /* So many ports in each round are held at once, although their claims would last for a while. */
@@ -40,6 +43,10 @@
  * only at a tick, so it lags by up to two jiffies of 10 ms (timekeeping_advance()).
  */
 #define COARSE_LAG_NS 20000000ull
+/* An unsure entry (lb/catch_up.h) cannot be closed. So long it waits for the answers to probes. */
+#define UNSURE_NS 3000000000ull
+/* So long an inherited flow waits for the ACK of a PROXY header that another node has sent. */
+#define HEADER_NS 3000000000ull
 
 /* The entries of the shard that exist. */
 static uint32_t sweep_count_entries(const struct lb_flow_table *ft)
@@ -198,17 +205,24 @@ static uint64_t sweep_half_closed_ms(const struct lb_graft *g, const struct lb_t
 static bool sweep_end_in_time(struct lb_flow_table *ft, uint32_t entry,
 			      const struct lb_timeouts_config *t)
 {
+	const struct lb_graft_note *note = table_note_of(ft, entry);
 	const struct lb_graft *g = table_entry_of(ft, entry);
-	uint64_t now = table_now_ns(ft), last = lb_graft_last_data_ns(g) + COARSE_LAG_NS;
+	/* A stale entry cannot tell which packets have new data. */
+	uint64_t last =
+		lb_graft_is_stale(g) ? lb_graft_last_packet_ns(g) : lb_graft_last_data_ns(g);
+	uint64_t now = table_now_ns(ft), idle_ns = lb_graft_idle_ns(note, last, now);
 	bool client_closed = LB_GRAFT_READ(g->leg[LB_LEG_CLIENT].flags) & LB_GRAFT_FIN;
 	uint64_t idle_ms = lb_config_idle_ms(t, client_closed);
 	uint64_t half_ms = sweep_half_closed_ms(g, t);
 
-	if (t->max_lifetime_ms && now >= g->accept_ns + t->max_lifetime_ms * 1000000)
+	if (t->max_lifetime_ms && lb_graft_age_ns(g, note, now) >= t->max_lifetime_ms * 1000000)
 		lb_flow_table_end(ft, entry, LB_REASON_MAX_LIFETIME);
-	else if (idle_ms && now >= last + idle_ms * 1000000)
+	else if (lb_graft_lags(g) && !lb_graft_is_stale(g) &&
+		 now < lb_graft_last_packet_ns(g) + UNSURE_NS)
+		return false;
+	else if (idle_ms && idle_ns >= COARSE_LAG_NS + idle_ms * 1000000)
 		sweep_close_idle(ft, entry);
-	else if (half_ms && now >= last + half_ms * 1000000)
+	else if (half_ms && idle_ns >= COARSE_LAG_NS + half_ms * 1000000)
 		/* The flow goes on while data is on its way or a peer takes none: then it cannot be
 		 * closed. */
 		return !lb_flow_table_close(ft, entry, LB_REASON_HALF_CLOSED);
@@ -217,21 +231,39 @@ static bool sweep_end_in_time(struct lb_flow_table *ft, uint32_t entry,
 	return true;
 }
 
+/* Only the programs of `nat` send a PROXY header. Without them, an inherited flow would hang. */
+static bool sweep_cannot_send_header(struct lb_flow_table *ft, uint32_t entry)
+{
+	uint64_t inherited_ns = __atomic_load_n(&ft->grafts->inherited_ns, __ATOMIC_RELAXED);
+
+	return !ft->opts.source && lb_graft_lacks_header(table_entry_of(ft, entry)) &&
+	       table_now_ns(ft) >= inherited_ns + HEADER_NS;
+}
+
 /*
  * Applies routes, timeouts and checks to a living flow. True when that took time in the kernel: a
  * look-up of routes, or a packet that was sent.
  */
-static bool sweep_check_flow(struct lb_flow_table *ft, uint32_t entry)
+static bool sweep_check_flow(struct lb_flow_table *ft, uint32_t entry, bool can_copy)
 {
 	struct lb_graft_owner *owner = table_owner_of(ft, entry);
 	const struct lb_timeouts_config *t = &table_timeouts_rule(ft, entry)->config->timeouts;
-	bool ask = sweep_routes_changed(ft, entry) || sweep_route_is_overdue(ft, entry);
+	bool ask;
 
 	/* At the first visit, the checks still remember an earlier flow of the same entry. */
 	if (!owner->checked) {
 		lb_flow_checks_forget(&ft->checks, entry);
 		owner->checked = true;
 	}
+	if (can_copy)
+		lb_flow_checks_mind_others(&ft->checks, entry);
+	if (can_copy && lb_flow_table_lacks_source(ft, entry))
+		return !table_is_kept(ft, entry);
+	if (can_copy && sweep_cannot_send_header(ft, entry)) {
+		lb_flow_table_end(ft, entry, LB_REASON_ROUTE);
+		return true;
+	}
+	ask = sweep_routes_changed(ft, entry) || sweep_route_is_overdue(ft, entry);
 	if ((ask && !sweep_renew_routes(ft, entry)) || sweep_end_in_time(ft, entry, t))
 		return true;
 	return lb_flow_checks_run(&ft->checks, entry, t) || ask;
@@ -242,6 +274,7 @@ static uint32_t sweep_visit(struct lb_flow_table *ft, uint32_t entry, struct lb_
 {
 	struct lb_flow_source *source = ft->opts.source;
 	uint32_t price;
+	bool can_copy;
 
 	if (ft->foreign && ft->foreign[entry])
 		lb_flow_table_check_foreign(ft, entry, false);
@@ -253,7 +286,10 @@ static uint32_t sweep_visit(struct lb_flow_table *ft, uint32_t entry, struct lb_
 		return source && source->visit(source, entry) ? PRICE_OF_ASKING : 0;
 	if (lb_flow_table_settle(ft, entry))
 		return 0;
-	price = sweep_check_flow(ft, entry) ? PRICE_OF_ASKING : 0;
+	can_copy = lb_flow_table_can_copy(ft, entry);
+	price = sweep_check_flow(ft, entry, can_copy) ? PRICE_OF_ASKING : 0;
+	if (can_copy && table_is_kept(ft, entry) && lb_flow_table_refresh_copy(ft, entry))
+		price += PRICE_OF_COPYING;
 	/* This comes last: a renewal that waits in <holds> must not follow the flow's end. */
 	if (table_is_kept(ft, entry) &&
 	    lb_graft_conntrack_renew(ft->grafts, entry, table_now_ns(ft), holds))
@@ -281,6 +317,17 @@ static void sweep_prefetch(struct lb_flow_table *ft, uint32_t entries)
 		table_prefetch(ft, entry);
 }
 
+/* Flows that were inherited are probed as soon as the last one is there. */
+static void sweep_mind_inherited(struct lb_flow_table *ft, uint32_t entries)
+{
+	uint64_t inherited_ns = __atomic_load_n(&ft->grafts->inherited_ns, __ATOMIC_RELAXED);
+
+	if (inherited_ns == ft->copies.inherited_ns || lb_flow_checks_await_heritage(&ft->checks))
+		return;
+	ft->copies.inherited_ns = inherited_ns;
+	ft->hurry = entries;
+}
+
 static void sweep_begin_part(struct lb_flow_table *ft, uint32_t entries)
 {
 	ft->part_ns = table_now_ns(ft);
@@ -290,6 +337,7 @@ static void sweep_begin_part(struct lb_flow_table *ft, uint32_t entries)
 		ft->hurry = 0;
 		return;
 	}
+	sweep_mind_inherited(ft, entries);
 	ft->left = (entries + SWEEP_PARTS - 1) / SWEEP_PARTS;
 	if (!ft->hurry && table_is_first(ft))
 		lb_grafts_fit_index(ft->grafts);
@@ -304,6 +352,7 @@ static void sweep_on_timer(struct lb_timer *t)
 
 	if (!ft->left)
 		sweep_begin_part(ft, entries);
+	lb_flow_table_refresh_fast(ft);
 	for (; ft->left && spent < SLICE; ft->left--) {
 		if (!ft->at)
 			holds.early = EARLY_HOLDS;

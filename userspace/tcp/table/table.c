@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See table.h. The table has four more parts: end.c notices and logs the end of a flow, sweep.c
- * visits each flow once a second, store.c serves other visits, and adopt.c takes over the flows of
- * another daemon.
+ * See table.h. The table has more parts: end.c notices and logs the end of a flow, sweep.c visits
+ * each flow once a second, store.c serves other visits, and adopt.c takes over the flows of another
+ * daemon. copy.c and inherit.c let flows move between the nodes of a cluster.
  *
  * The flow table must never touch an entry that a session still owns. In lb_graft_owner, such an
  * entry is not <counted>.
@@ -25,7 +25,7 @@
 
 void lb_flow_table_count_bytes(struct lb_flow_table *ft, uint32_t entry)
 {
-	lb_graft_count_bytes(ft->opts.account, table_owner_of(ft, entry),
+	lb_graft_count_bytes(ft->opts.account, table_owner_of(ft, entry), table_note_of(ft, entry),
 			     table_entry_of(ft, entry));
 }
 
@@ -177,7 +177,8 @@ int lb_flow_table_new(struct lb_flow_table **ret, const struct lb_flow_table_opt
 	ft->ended_size = lb_shard_below(opts->shard, lb_flow_table_entries(ft)) + 1;
 	ft->ended = calloc(ft->ended_size, sizeof(*ft->ended));
 	ft->early = calloc(ft->ended_size, sizeof(*ft->early));
-	if (!ft->ended || !ft->early ||
+	ft->copies.flows = calloc(ft->ended_size, sizeof(*ft->copies.flows));
+	if (!ft->ended || !ft->early || !ft->copies.flows ||
 	    lb_flow_checks_init(&ft->checks, ft, ft->grafts, opts->shard, ft->loop))
 		return -ENOMEM;
 	err = table_watch(ft);
@@ -199,6 +200,7 @@ void lb_flow_table_free(struct lb_flow_table **table)
 	if (table_is_first(ft))
 		table_free_shared(ft->grafts);
 	lb_flow_checks_fini(&ft->checks);
+	free(ft->copies.flows);
 	free(ft->early);
 	free(ft->ended);
 	free(ft);

@@ -8,6 +8,7 @@
 
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "tools/lbctl/leave.h"
 #include "tools/lbctl/older.h"
 #include "tools/lbctl/show.h"
 #include "tools/lbctl/show_changes.h"
@@ -364,6 +365,22 @@ static enum lb_ctl_exit call_ask(const struct lb_call *c, const char *path)
 	return older ? call_show_all(c, reply, len, older) : call_show(c, reply, len);
 }
 
+static enum lb_ctl_exit call_leave(const struct lb_call *c, const char *path)
+{
+	LB_AUTO_FREE char *text = NULL;
+	json_t *reply;
+	size_t len;
+	int err = call_send(c, path, &c->ask, &text, &len);
+
+	if (err)
+		return call_fail_to_reach(c, path, err);
+	reply = json_loadb(text, len, 0, NULL);
+	if (json_is_true(json_object_get(reply, "ok")) && !c->values[LB_WORD_DRY_RUN])
+		return lb_leave_await(c, path, reply);
+	json_decref(reply);
+	return call_show(c, text, len);
+}
+
 enum lb_ctl_exit lb_call_run(struct lb_call *c)
 {
 	enum lb_ctl_exit code;
@@ -380,6 +397,8 @@ enum lb_ctl_exit lb_call_run(struct lb_call *c)
 		top.path = path;
 		return lb_top_run(&top);
 	}
+	if (call_is(c, "leave"))
+		return call_leave(c, path);
 	code = c->values[LB_CALL_WAIT] ? call_ask_and_wait(c, path) : call_ask(c, path);
 	json_decref(c->wait.reply);
 	c->wait = (struct lb_wait){0};

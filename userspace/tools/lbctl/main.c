@@ -110,9 +110,14 @@ static const char usage_options[] =
 	"  --by NAME          ban, unban: keep this ban apart from others of the same prefix\n"
 	"  --client ADDR      bans: only those that touch this address or prefix\n"
 	"\n"
-	"drain, set, remove:\n"
+	"drain, set, remove, leave:\n"
 	"  --deadline TIME    reset the remaining connections after this time (default: none)\n"
 	"  --deadline never   reset none, and do not close idle ones either\n"
+	"\n"
+	"leave: this may be repeated, and exits with 0 when the node may be switched off\n"
+	"  --wait TIME        exit with 1 after TIME; the node goes on leaving (default: no "
+	"limit)\n"
+	"  --dry-run          only show how far the node has left\n"
 	"\n"
 	"reload:\n"
 	"  --dry-run          only show what would change\n"
@@ -298,14 +303,18 @@ static int lbctl_parse_wait(struct lb_call *c, char *const *given, int count)
 {
 	const char *name = c->command->name, *time = c->values[LB_CALL_WAIT];
 	bool is_set = !strcmp(name, "set"), is_add = !strcmp(name, "add");
+	bool is_leave = !strcmp(name, "leave");
 
-	if ((!is_set && !is_add && strcmp(name, "remove") != 0) || c->values[LB_WORD_DRY_RUN])
+	if ((!is_set && !is_add && !is_leave && strcmp(name, "remove") != 0) ||
+	    c->values[LB_WORD_DRY_RUN])
 		return lbctl_refuse(name, " does not take such an option");
 	if (lb_units_parse_ms(time, &c->wait_ms) || c->wait_ms > WAIT_MAX_MS)
 		return lbctl_refuse(time, ": expected a time like 30s or 5min, 7 days at most");
 	/* A bare number means milliseconds, which nobody would wait for. */
 	if (c->wait_ms && !time[strspn(time, "0123456789")])
 		return lbctl_refuse(time, ": the time needs a unit, as in 30s or 5min");
+	if (is_leave)
+		return 0;
 	if (!is_set && !is_add)
 		c->wait = (struct lb_wait){.removed_from = given[0], .removed = given[1]};
 	lb_ask_add(&c->wait.question, "set");

@@ -433,6 +433,7 @@ int lb_show_status(const json_t *reply, FILE *out)
 	fprintf(out, "%s, %s, log level %s\n", COUNT_OF(reply, "flows", "flow"),
 		COUNT_OF(reply, "workers", "worker"), lb_word_or_dash(reply, "log_level"));
 	show_print_predecessor(json_object_get(reply, "predecessor"), out);
+	lb_show_leaving(reply, out);
 	show_print_carrier(reply, "graft", out);
 	show_print_carrier(reply, "sockmap", out);
 	show_print_nat(reply, out);
@@ -939,7 +940,7 @@ int lb_show_cluster(const json_t *reply, FILE *out)
 		fprintf(out, "another node has the name of this one\n");
 	err = show_print_rows(json_object_get(reply, "members"), cluster_columns,
 			      LB_ARRAY_SIZE(cluster_columns), out);
-	return err ? err : show_print_limits(reply, out);
+	return err ?: lb_show_survival(reply, out) ?: show_print_limits(reply, out);
 }
 
 int lb_show_metrics(const json_t *reply, FILE *out)

@@ -35,6 +35,10 @@ int lb_show_changes(const json_t *reply, FILE *out);
 int lb_show_revert(const json_t *reply, FILE *out);
 int lb_show_explain(const json_t *reply, FILE *out);
 int lb_show_certificates(const json_t *reply, FILE *out);
+int lb_show_leave(const json_t *reply, FILE *out);
+/* The parts of `status` and `cluster` that only nodes with shared addresses have. */
+void lb_show_leaving(const json_t *reply, FILE *out);
+int lb_show_survival(const json_t *reply, FILE *out);
 /*
  * For commands whose success needs no text. Only one that has changed backends without naming a
  * rule shows which rules these are in.

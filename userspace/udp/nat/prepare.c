@@ -31,6 +31,8 @@
 #define DEPTH_MIN   8u
 /* So often its entries are prolonged. */
 #define RENEW_MS 100u
+/* So soon its flows are entered if peers wait to hear of them (lb_udp_table_note()). */
+#define FOLLOWED_MS 20u
 /* With `auto`, a rule has a stock from 2000 new flows a second on, and for some time after. */
 #define MANY_MS    100u
 #define MANY_FLOWS 200u
@@ -179,6 +181,15 @@ static void prepare_close(struct lb_udp_stocker *s)
 	free(s);
 }
 
+/* The time to the next tick of a stock from which no turn was taken. */
+static uint64_t prepare_idle_ms(const struct lb_udp_stocker *s)
+{
+	bool is_followed =
+		s->stock.udp->opts.table.changed && !lb_udp_counts_answers(s->stock.rule);
+
+	return is_followed && s->has_entries ? FOLLOWED_MS : RENEW_MS;
+}
+
 static void prepare_on_tick(struct lb_timer *t)
 {
 	struct lb_udp_stocker *s = lb_container_of(t, struct lb_udp_stocker, timer);
@@ -205,7 +216,7 @@ static void prepare_on_tick(struct lb_timer *t)
 		s->renewed_ms = now_ms;
 	s->leases_changed = false;
 	if (s->has_entries || s->stock.rule->config->acceleration == LB_ACCELERATION_AUTO)
-		lb_timer_start(u->loop, t, taken ? TICK_MS : RENEW_MS);
+		lb_timer_start(u->loop, t, taken ? TICK_MS : prepare_idle_ms(s));
 	else
 		lb_timer_stop(u->loop, t);
 }

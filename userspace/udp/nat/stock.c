@@ -52,13 +52,14 @@ void lb_udp_enter_begun(struct lb_udp_entry *e)
 {
 	struct lb_udp_pick *p = e->pick;
 	struct lb_account *account = e->udp->opts.account;
+	const struct lb_addr own = lb_udp_key_own(&lb_udp_flow_of(e)->side[LB_LEG_CLIENT].key);
 
 	stock_detach(p);
 	e->rule = p->stock->rule;
 	e->carrier = LB_CARRIER_NAT;
 	lb_slots_adopt(&e->slots, p->backend);
 	lb_backend_count_connection(e->backend);
-	lb_count(&lb_account_of(account, e->rule)->connections, 1);
+	lb_account_client(account, e->rule, &own);
 	lb_account_open(account, e->rule, 1);
 	lb_udp_watch(e);
 }

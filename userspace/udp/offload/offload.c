@@ -15,6 +15,7 @@
 #include "kernel/records.h"
 #include "kernel/udp/program.h"
 #include "rule/paths.h"
+#include "udp/copy/copy.h"
 #include "udp/keep_tracked.h"
 #include "udp/lane.h"
 #include "udp/nat/prepare.h"
@@ -205,8 +206,12 @@ void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int leg, const struc
 	e->renew_ms = 0;
 	if (!o || !e->rule)
 		return;
-	/* This also finds NAT that conntrack does not show: in another zone, or without state. */
-	if (leg == LB_LEG_BACKEND && !f->side[leg].seen && m->size <= NEVER_CUT_BYTES) {
+	/*
+	 * This also finds NAT that conntrack does not show: in another zone, or without state. But
+	 * an answer for an inherited flow may have passed the program before that had the flow.
+	 */
+	if (leg == LB_LEG_BACKEND && !f->side[leg].seen && m->size <= NEVER_CUT_BYTES &&
+	    !lb_udp_has_just_arrived(e)) {
 		lb_udp_offload_close_gates(e);
 		f->side[leg].proof = LB_UDP_TRANSLATED;
 		lb_udp_conntrack_saw_nat(o);

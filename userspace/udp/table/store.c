@@ -8,6 +8,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/param.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -228,6 +229,11 @@ int lb_udp_store_open(struct lb_udp_store **ret, const struct lb_udp_store_opts 
 	if (err)
 		return err;
 	s->table = *store_table_of(&s->home);
+	if (opts->is_followed) {
+		s->table.changed = calloc(howmany(s->table.meta->entries, 64), sizeof(uint64_t));
+		if (!s->table.changed)
+			return -ENOMEM;
+	}
 	if (opts->entries && s->table.meta->entries != opts->entries)
 		lb_warn("udp.max_flows: the table of the previous daemon keeps its size of %u "
 			"flows; stop the daemon and start it to apply %u",
@@ -300,5 +306,6 @@ void lb_udp_store_close(struct lb_udp_store **store)
 	store_close_home(&s->former);
 	lb_udp_program_close(&s->program);
 	lb_cleanup_close(&s->dir_fd);
+	free(s->table.changed);
 	free(s);
 }

@@ -35,8 +35,9 @@ struct lb_udp_store_opts {
 	struct lb_graft_table *grafts; /* outlives the store; NULL: graft is not in service */
 	enum lb_why why;               /* keeps all flows on sockets; LB_WHY_NONE: nothing does */
 	int dir_fd;                    /* borrowed: the run directory; -1: there is none */
-	int handed_fd; /* borrowed: lb_udp_store_fd() of the daemon that serves; -1: none */
-	bool fresh;    /* make an empty table, whatever an earlier daemon has left */
+	int handed_fd;    /* borrowed: lb_udp_store_fd() of the daemon that serves; -1: none */
+	bool fresh;       /* make an empty table, whatever an earlier daemon has left */
+	bool is_followed; /* the table gets <changed> */
 };
 
 /*

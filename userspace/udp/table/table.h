@@ -14,11 +14,13 @@
 
 #include "base/addr.h"
 
-/* The three parts of a table. They are borrowed from store.h. */
+/* The parts of a table. They are borrowed from store.h. */
 struct lb_udp_table {
 	struct lb_udp_meta *meta;
 	struct lb_udp_bucket *index; /* 2 * meta->buckets */
 	struct lb_udp_flow *flows;   /* meta->entries */
+	/* atomic: a bit for each entry, see lb_udp_table_note(). NULL: it is not followed */
+	uint64_t *changed;
 };
 
 #define LB_UDP_NO_ENTRY UINT32_MAX
@@ -53,6 +55,13 @@ void lb_udp_table_unlink(const struct lb_udp_table *t, unsigned int leg, uint32_
 static inline uint64_t lb_udp_state(const struct lb_udp_flow *f)
 {
 	return __atomic_load_n(&f->state, __ATOMIC_ACQUIRE);
+}
+
+/* Tells the thread that follows the table that a flow without awaited answers begins or ends. */
+static inline void lb_udp_table_note(const struct lb_udp_table *t, uint32_t entry)
+{
+	if (t->changed && !t->flows[entry].answers)
+		__atomic_fetch_or(&t->changed[entry / 64], 1ull << entry % 64, __ATOMIC_RELEASE);
 }
 
 /* Puts <f> into <stage>. Returns the stage that it had, which the program may have just changed. */

@@ -616,6 +616,30 @@ static void what_was_not_grafted_yet_died_with_its_daemon(void **state)
 		assert_int_equal(lb_grafts_get(fx.grafts, &pair), 0);
 }
 
+static void what_a_late_packet_writes_into_a_free_entry_is_not_inherited(void **state)
+{
+	static const struct lb_graft zero;
+	uint32_t pair;
+
+	assert_int_equal(lb_grafts_get(fx.grafts, &pair), 0);
+	lb_grafts_put(fx.grafts, pair);
+	LB_GRAFT_PASSED(&fx.table[pair].leg[1]) = 0x467f61f4;
+	fx.table[pair].leg[1].flags = LB_GRAFT_SEEN | LB_GRAFT_PROVEN;
+	for (uint32_t i = 0; i < PAIRS; i++) {
+		assert_int_equal(lb_grafts_get(fx.grafts, &pair), 0);
+		assert_memory_equal(&fx.table[pair], &zero, sizeof(zero));
+	}
+}
+
+static void an_entry_rests_until_all_other_free_ones_were_used(void **state)
+{
+	for (uint32_t i = 0, pair; i < 3 * PAIRS; i++) {
+		assert_int_equal(lb_grafts_get(fx.grafts, &pair), 0);
+		assert_int_equal(pair, i % PAIRS);
+		lb_grafts_put(fx.grafts, pair);
+	}
+}
+
 static void of_one_backend_only_its_own_are_cut(void **state)
 {
 	start();
@@ -695,6 +719,8 @@ int main(void)
 		TEST(a_flow_ends_at_its_lifetime),
 		TEST(a_cut_ends_what_lives_and_leaves_what_has_ended),
 		TEST(a_cut_of_another_rule_cuts_nobody),
+		TEST(what_a_late_packet_writes_into_a_free_entry_is_not_inherited),
+		TEST(an_entry_rests_until_all_other_free_ones_were_used),
 		TEST(of_one_backend_only_its_own_are_cut),
 		TEST(a_graft_counts_for_its_client_until_its_end),
 		TEST(a_client_that_a_header_named_is_counted_and_written_down),

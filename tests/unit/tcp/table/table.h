@@ -67,12 +67,14 @@ struct fixture {
 	unsigned int probes[2];
 	bool answers[2];
 	int probe_err;
+	bool bare; /* the last probe had no payload */
 	/* By leg: number of large probes sent. Every <echo_loss>th one is lost; 0: none. */
 	unsigned int echoes[2], echo_loss[2];
 	bool narrow;    /* the path loses larger echoes than those of the default size */
 	bool queued;    /* their answers come when the test says so */
 	int find_err;   /* result of each lookup in the table */
 	uint32_t found; /* and its value */
+	bool has_keys;  /* a lookup finds the hooked entries instead */
 	bool doubted;   /* the BPF program may have missed packets */
 	bool at_xdp;    /* XDP forwards flows */
 	char line[LB_FLOW_LINE_MAX];
@@ -265,6 +267,11 @@ struct lb_graft *lb_graft_table_entry(struct lb_graft_table *t, uint32_t pair)
 	return &fx.table[pair];
 }
 
+struct lb_nat_side *lb_graft_table_sides(const struct lb_graft_table *t)
+{
+	return nat.sides;
+}
+
 int lb_graft_table_add(struct lb_graft_table *t, const struct lb_tuple *tuple, uint32_t index)
 {
 	fx.hooked[index] = true;
@@ -278,8 +285,14 @@ void lb_graft_table_remove(struct lb_graft_table *t, const struct lb_tuple *tupl
 
 int lb_graft_table_find(struct lb_graft_table *t, const struct lb_tuple *tuple, uint32_t *index)
 {
+	for (*index = 0; fx.has_keys && *index < 2 * PAIRS; ++*index) {
+		const struct lb_graft_leg *out = &fx.table[*index / 2].leg[!(*index & 1)];
+
+		if (fx.hooked[*index] && out->dport == tuple->sport && out->sport == tuple->dport)
+			return 0;
+	}
 	*index = fx.found;
-	return fx.find_err;
+	return fx.has_keys ? -ENOENT : fx.find_err;
 }
 
 int lb_graft_table_ring_fd(struct lb_graft_table *t)
@@ -522,6 +535,7 @@ int lb_graft_socket_nudge(const struct lb_graft_connection *c, uint32_t seq, uin
 	unsigned int leg = ntohs(c->peer.in4.sin_port) == 80 ? LB_LEG_BACKEND : LB_LEG_CLIENT;
 
 	fx.probes[leg]++;
+	fx.bare = c->bare;
 	if (fx.answers[leg]) {
 		fx.table[0].leg[leg].last_ns = fx.now_ns;
 		fx.table[0].leg[leg].came.packets++;
@@ -741,14 +755,25 @@ static inline struct lb_graft *graft(uint32_t pair)
 	return g;
 }
 
+/* Takes free entries and puts them back, until it is the turn of <pair>. */
+static inline void take_entry(uint32_t pair)
+{
+	for (uint32_t i = 0, got; i < PAIRS; i++) {
+		assert_int_equal(lb_grafts_get(fx.grafts, &got), 0);
+		if (got == pair)
+			return;
+		lb_grafts_put(fx.grafts, got);
+	}
+	fail_msg("entry %u is not free", pair);
+}
+
 /* The same flow as of graft(), but a daemon runs and has counted it. */
 static inline struct lb_graft *living(uint32_t pair)
 {
-	struct lb_graft *g = graft(pair);
-	uint32_t got;
+	struct lb_graft *g;
 
-	assert_int_equal(lb_grafts_get(fx.grafts, &got), 0);
-	assert_int_equal(got, pair);
+	take_entry(pair);
+	g = graft(pair);
 	fx.counters[0].active++;
 	fx.backend.active++;
 	fx.backend.holders++;

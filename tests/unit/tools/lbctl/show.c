@@ -168,11 +168,42 @@ static void xdp_shows_its_interfaces_and_their_pairs(void **state)
 	      "IN  OUT  STATE   PACKETS  WHY\na   a    failed        7  frames vanish\n");
 }
 
+static void a_cluster_tells_what_would_survive_and_what_is_wrong(void **state)
+{
+	shows(lb_show_survival,
+	      "{\"flows\":{\"survive\":1,\"at_risk\":5,\"risks\":{\"sockets\":3,\"no_heir\":0,"
+	      "\"newer\":2}},\"copies\":{\"heir\":\"b\",\"effective_heir\":\"c\",\"inherited\":7},"
+	      "\"leave\":{\"state\":\"leaving\",\"text\":\"waiting\",\"since_ms\":1500,"
+	      "\"cut_in_ms\":60000},\"setup\":{\"count\":2,\"faults\":[{\"text\":\"no ARP\","
+	      "\"remedy\":\"sysctl\"}]},\"peers\":[{\"node\":\"b\"},{\"node\":\"c\",\"alive\":true,"
+	      "\"takes_part\":true,\"passable\":true,\"interface\":\"eth0\",\"copies\":4}],"
+	      "\"sources\":[{\"address\":\"10.0.0.1\",\"own\":true,\"state\":\"here\",\"flows\":1,"
+	      "\"other_holder\":\"c\"},{\"address\":\"10.0.0.2\",\"state\":\"away\"}]}",
+	      "\n1 flow would survive this node, 5 would not\n"
+	      "      3  on relay or sockmap, as with TLS\n"
+	      "      2  newer\n"
+	      "heir: c, in place of b; 7 flows inherited so far, 0 handed over, 0 lost\n"
+	      "leaving for 1.5s: waiting; deadline in 1m00s\n"
+	      "wrong: no ARP\n"
+	      "       sysctl\n"
+	      "wrong: 1 more, which the log names\n"
+	      "\n"
+	      "PEER  PASSING  COPIES  NOTE\n"
+	      "b     NO            0  its daemon does not answer\n"
+	      "c     eth0          4  -\n"
+	      "\n"
+	      "SOURCE      FLOWS  HOLDER\n"
+	      "10.0.0.1 *      1  this node AND c\n"
+	      "10.0.0.2        0  NONE\n");
+	shows(lb_show_survival, "{\"members\":[]}", "");
+}
+
 static void a_reply_that_says_nothing_is_shown_all_the_same(void **state)
 {
-	static const show_fn all[] = {
-		lb_show_status, lb_show_backends, lb_show_flows,   lb_show_drain,   lb_show_weight,
-		lb_show_log,    lb_show_metrics,  lb_show_version, lb_show_nothing, lb_show_xdp};
+	static const show_fn all[] = {lb_show_status,  lb_show_backends, lb_show_flows,
+				      lb_show_drain,   lb_show_weight,   lb_show_log,
+				      lb_show_metrics, lb_show_version,  lb_show_nothing,
+				      lb_show_xdp,     lb_show_leave,    lb_show_cluster};
 	static const char *const odd[] = {"{}", "{\"flows\":[{}],\"backends\":[[]],\"rules\":7}",
 					  "{\"flows\":{},\"backends\":null,\"rules\":[\"x\"]}"};
 
@@ -198,6 +229,7 @@ int main(void)
 		cmocka_unit_test(each_change_is_confirmed),
 		cmocka_unit_test(one_of_a_kind_is_in_the_singular),
 		cmocka_unit_test(xdp_shows_its_interfaces_and_their_pairs),
+		cmocka_unit_test(a_cluster_tells_what_would_survive_and_what_is_wrong),
 		cmocka_unit_test(a_reply_that_says_nothing_is_shown_all_the_same),
 	};
 

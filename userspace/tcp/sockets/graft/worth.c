@@ -11,14 +11,15 @@ bool lb_graft_is_due(const struct lb_pair *p)
 	const struct lb_graft_config *config = &p->env->grafts->config;
 	uint64_t age = lb_loop_now_ns(p->env->loop) - p->start_ns;
 
-	return p->acceleration == LB_ACCELERATION_GRAFT ||
+	return p->acceleration == LB_ACCELERATION_GRAFT || p->graft.demanded ||
 	       p->dir[0].bytes + p->dir[1].bytes >= config->after_bytes ||
 	       age >= config->after_ms * 1000000ull;
 }
 
 bool lb_graft_is_demanded(const struct lb_pair *p)
 {
-	return p->acceleration == LB_ACCELERATION_GRAFT || !p->env->grafts->config.max_rtt_ms;
+	return p->acceleration == LB_ACCELERATION_GRAFT || p->graft.demanded ||
+	       !p->env->grafts->config.max_rtt_ms;
 }
 
 /*

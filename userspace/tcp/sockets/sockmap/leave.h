@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Moves a pair from sockmap back to relay. This is for flows that are about to be handed to another
- * daemon (handover.h). Worker's thread only.
+ * daemon (handover.h), or to be grafted because their node leaves. Worker's thread only.
  */
 #ifndef LB_TCP_SOCKETS_SOCKMAP_LEAVE_H
 #define LB_TCP_SOCKETS_SOCKMAP_LEAVE_H

@@ -8,6 +8,7 @@
 #include "base/cleanup.h"
 #include "tcp/table/check/report.h"
 #include "tcp/table/entries.h"
+#include "tcp/table/note.h"
 #include "tcp/table/record.h"
 #include "tcp/table/table.h"
 
@@ -27,6 +28,10 @@
 #define BURST_PAUSE_NS 50000000ull
 /* For so long after XDP last forwarded, a flow may suffer from what it has lost. */
 #define XDP_AFTER_MS 10000u
+/* Most flows that lag and are probed in a second. They take about half of a worker's time. */
+#define LAG_PROBES_PER_SECOND 4096u
+/* After this time without an inherited flow, the last one has come. */
+#define HERITAGE_NS 60000000ull
 
 static struct lb_graft *check_entry(const struct lb_flow_checks *c, uint32_t entry)
 {
@@ -46,6 +51,11 @@ static struct lb_graft_stall *check_stall(const struct lb_flow_checks *c, uint32
 static struct lb_graft_detour *check_detour(const struct lb_flow_checks *c, uint32_t entry)
 {
 	return &c->detours[lb_shard_below(c->shard, entry)];
+}
+
+static struct lb_graft_lag *check_lag(const struct lb_flow_checks *c, uint32_t entry)
+{
+	return &c->lags[lb_shard_below(c->shard, entry)];
 }
 
 static uint64_t check_now_ns(const struct lb_flow_checks *c)
@@ -135,7 +145,8 @@ static void check_on_step(struct lb_timer *t)
 	enum lb_graft_compare_result result;
 
 	if (lb_flow_table_next(c->table, c->compared, c->compared + 1) != c->compared ||
-	    lb_graft_is_over(check_entry(c, c->compared))) {
+	    lb_graft_is_over(check_entry(c, c->compared)) ||
+	    lb_graft_is_stale(check_entry(c, c->compared))) {
 		c->compare.g = NULL;
 		return;
 	}
@@ -245,7 +256,7 @@ static bool check_packets(struct lb_flow_checks *c, uint32_t entry)
 	if ((stall->leg[0].repeats || stall->leg[1].repeats) && check_leave_xdp(c, entry))
 		return false;
 	/* Losses are compared at TC to the end. */
-	if (!lb_graft_stall_lasts(stall, check_now_ns(c)) && c->compare.g != g)
+	if (!lb_graft_stall_lasts(stall, check_now_ns(c)) && c->compare.g != g && !lb_graft_lags(g))
 		lb_graft_detour_expire(check_entry(c, entry), check_detour(c, entry),
 				       check_now_ns(c));
 	if (cause == LB_GRAFT_LOST && !check_is_lost(c, entry))
@@ -277,17 +288,75 @@ static bool check_doubted(struct lb_flow_checks *c, uint32_t entry)
 	return life != LB_GRAFT_LIVES;
 }
 
+/* --- entries that lag ------------------------------------------------------------------------- */
+
+void lb_flow_checks_make_stale(struct lb_flow_checks *c, uint32_t entry)
+{
+	struct lb_graft_note *note = lb_graft_note_make(c->grafts, entry);
+
+	lb_graft_stale_begin(check_entry(c, entry), note, check_now_ns(c));
+	lb_graft_stale_end(check_entry(c, entry), note);
+}
+
+void lb_flow_checks_mind_others(struct lb_flow_checks *c, uint32_t entry)
+{
+	struct lb_graft *g = check_entry(c, entry);
+	const __u64 heard_ns[2] = {g->leg[0].last_ns, g->leg[1].last_ns};
+
+	if (lb_graft_is_stale(g) || lb_graft_is_over(g) || lb_graft_lacks_header(g) ||
+	    check_awaits_accept(g) || c->compare.g == g ||
+	    !lb_graft_looks_frozen(g, check_lag(c, entry), check_now_ns(c)))
+		return;
+	lb_flow_checks_make_stale(c, entry);
+	/* A peer may simply be dead, and its time runs on. */
+	for (unsigned int i = 0; i < 2; i++)
+		g->leg[i].last_ns = heard_ns[i];
+}
+
+bool lb_flow_checks_await_heritage(const struct lb_flow_checks *c)
+{
+	uint64_t inherited_ns = __atomic_load_n(&c->grafts->inherited_ns, __ATOMIC_RELAXED);
+
+	return inherited_ns && check_now_ns(c) < inherited_ns + HERITAGE_NS;
+}
+
+/* True when a probe was sent. */
+static bool check_catch_up(struct lb_flow_checks *c, uint32_t entry)
+{
+	struct lb_graft_note *note = lb_graft_note_of(c->grafts, entry);
+	uint32_t now_s = (uint32_t)(check_now_ns(c) / 1000000000);
+	struct lb_graft_lag *lag = check_lag(c, entry);
+	const struct lb_graft *g = check_entry(c, entry);
+
+	if (!note)
+		return false;
+	if (!lb_graft_lags(g))
+		return lb_graft_probe_closed(g, note, lag);
+	c->lag_probes = c->lag_s == now_s ? c->lag_probes : 0;
+	c->lag_s = now_s;
+	if (c->lag_probes == LAG_PROBES_PER_SECOND || lb_flow_checks_await_heritage(c) ||
+	    !lb_graft_lag_is_due(g, lag, check_now_ns(c)))
+		return false;
+	c->lag_probes++;
+	lb_graft_lag_probe(g, note, lag, check_awaits_accept(g), check_now_ns(c));
+	/* The search for stalls counts the peers' packets, and these will answer. */
+	*check_stall(c, entry) = (struct lb_graft_stall){};
+	return true;
+}
+
+/* --- the interface ---------------------------------------------------------------------------- */
+
 bool lb_flow_checks_run(struct lb_flow_checks *c, uint32_t entry,
 			const struct lb_timeouts_config *timeouts)
 {
-	bool prompted = check_repeat_header(c, check_entry(c, entry)) ||
+	bool prompted = check_catch_up(c, entry) || check_repeat_header(c, check_entry(c, entry)) ||
 			check_repeat_ack(c, check_entry(c, entry));
 	enum lb_graft_life life;
 
 	if (lb_graft_table_doubts(c->grafts->table, check_entry(c, entry)) ||
 	    lb_grafts_owner(c->grafts, entry)->astray)
 		return check_doubted(c, entry) || prompted;
-	if (check_packets(c, entry))
+	if (!lb_graft_is_stale(check_entry(c, entry)) && check_packets(c, entry))
 		return true;
 	if (lb_graft_detour_is_young(check_entry(c, entry), check_detour(c, entry),
 				     check_now_ns(c)))
@@ -313,6 +382,9 @@ void lb_flow_checks_forget(struct lb_flow_checks *c, uint32_t entry)
 	*check_stall(c, entry) = (struct lb_graft_stall){};
 	if (check_detour(c, entry)->count) /* memory that was never written costs nothing */
 		*check_detour(c, entry) = (struct lb_graft_detour){};
+	if (check_lag(c, entry)->begun || check_lag(c, entry)->probed_s ||
+	    check_lag(c, entry)->frozen_s)
+		*check_lag(c, entry) = (struct lb_graft_lag){};
 }
 
 int lb_flow_checks_init(struct lb_flow_checks *c, struct lb_flow_table *table,
@@ -328,11 +400,13 @@ int lb_flow_checks_init(struct lb_flow_checks *c, struct lb_flow_table *table,
 	c->pulses = calloc(entries, sizeof(*c->pulses));
 	c->stalls = calloc(entries, sizeof(*c->stalls));
 	c->detours = calloc(entries, sizeof(*c->detours));
-	return c->pulses && c->stalls && c->detours ? 0 : -ENOMEM;
+	c->lags = calloc(entries, sizeof(*c->lags));
+	return c->pulses && c->stalls && c->detours && c->lags ? 0 : -ENOMEM;
 }
 
 void lb_flow_checks_fini(struct lb_flow_checks *c)
 {
+	free(c->lags);
 	free(c->detours);
 	free(c->stalls);
 	free(c->pulses);

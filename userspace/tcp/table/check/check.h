@@ -12,6 +12,7 @@
  *  a route enters a tunnel  the same                      the same                     check.c
  *  a new route or filter    the next graft is a trial     the others wait in relay     trust.c
  *  one of the first three   the flow leaves XDP           the checks begin anew at TC  detour.c
+ *  the numbers stand still  both peers tell theirs        the entry catches up         lag.c
  *
  * A lane is a pair of interfaces. While one is barred, `auto` makes no grafts there, and no flow
  * begins on the path `nat`. The bar lasts a minute, or 16 for losses, and longer each time. Losses
@@ -23,6 +24,7 @@
 #include "loop/loop.h"
 #include "tcp/table/check/detour.h"
 #include "tcp/table/check/keepalive.h"
+#include "tcp/table/check/lag.h"
 #include "tcp/table/check/loss.h"
 #include "tcp/table/check/stall.h"
 #include "tcp/table/shard.h"
@@ -38,6 +40,8 @@ struct lb_flow_checks {
 	struct lb_graft_pulse *pulses;
 	struct lb_graft_stall *stalls;
 	struct lb_graft_detour *detours;
+	struct lb_graft_lag *lags;
+	uint32_t lag_s, lag_probes; /* a second, and the flows that lag and were probed in it */
 	/* One flow of the shard at a time is checked for packets that this host may lose. */
 	struct lb_graft_compare compare;
 	struct lb_timer compare_step;
@@ -59,6 +63,12 @@ void lb_flow_checks_forget(struct lb_flow_checks *c, uint32_t entry);
  */
 bool lb_flow_checks_run(struct lb_flow_checks *c, uint32_t entry,
 			const struct lb_timeouts_config *timeouts);
+/* Makes the entry stale (lb/catch_up.h), because another node may have seen packets of its flow. */
+void lb_flow_checks_make_stale(struct lb_flow_checks *c, uint32_t entry);
+/* For a flow that other nodes may forward too: does that if the entry looks frozen. */
+void lb_flow_checks_mind_others(struct lb_flow_checks *c, uint32_t entry);
+/* Whether flows are being inherited. Probes would slow that down, so they wait. */
+bool lb_flow_checks_await_heritage(const struct lb_flow_checks *c);
 /* Stops a running comparison. The flow table calls this when it stops checking flows. */
 void lb_flow_checks_stop(struct lb_flow_checks *c);
 

@@ -121,13 +121,18 @@ int lb_graft_probe_mtu(const struct lb_graft *g, unsigned int leg)
 	return alive_send(g, leg, lb_graft_echo_peer_in_full);
 }
 
-int lb_graft_prompt_client(const struct lb_graft *g)
+int lb_graft_prompt_peer(const struct lb_graft *g, unsigned int leg)
 {
 	struct lb_graft plain = *g;
 
-	/* The client has to echo the backend's timestamp: a cookie keeps its options there. */
-	plain.leg[LB_LEG_BACKEND].fixed &= LB_GRAFT_IPV6;
-	return lb_graft_probe_peer(&plain, LB_LEG_CLIENT);
+	plain.leg[leg ^ 1].fixed &= LB_GRAFT_IPV6;
+	return lb_graft_probe_peer(&plain, leg);
+}
+
+/* The client has to echo the backend's timestamp: a cookie keeps its options there. */
+int lb_graft_prompt_client(const struct lb_graft *g)
+{
+	return lb_graft_prompt_peer(g, LB_LEG_CLIENT);
 }
 
 /*

@@ -48,6 +48,8 @@ int lb_graft_probe_peer(const struct lb_graft *g, unsigned int leg);
 int lb_graft_probe_path(const struct lb_graft *g, unsigned int leg);
 /* The same with a packet that an MTU black hole drops if it drops the unacknowledged ones. */
 int lb_graft_probe_mtu(const struct lb_graft *g, unsigned int leg);
+/* lb_graft_probe_peer() without a timestamp. */
+int lb_graft_prompt_peer(const struct lb_graft *g, unsigned int leg);
 /* The same for a client whose backend may have nothing but a SYN cookie of the connection. */
 int lb_graft_prompt_client(const struct lb_graft *g);
 

@@ -1,0 +1,78 @@
+/* SPDX-License-Identifier: MIT */
+/* See leave.h. Also answers `leave` and `rejoin`, at once: it is lbctl that waits. */
+#include "admin/leave.h"
+
+#include "admin/change.h"
+#include "failover/drain.h"
+#include "service/service.h"
+
+json_t *lb_admin_leave_status(const struct lb_service *s)
+{
+	static const char *const waits[] = {
+		[LB_LEAVE_FOR_CLIENTS] = "clients", [LB_LEAVE_FOR_FLOWS] = "flows",
+		[LB_LEAVE_FOR_HEIR] = "heir",       [LB_LEAVE_FOR_COPIES] = "copies",
+		[LB_LEAVE_FOR_SOURCES] = "sources", [LB_LEAVE_FOR_HANDOVER] = "handover",
+		[LB_LEAVE_FOR_NOTHING] = "nothing",
+	};
+	struct lb_leave_report r;
+	const char *state;
+
+	lb_leave_report(lb_service_leave(s), &r);
+	if (!r.phase)
+		return json_pack("{s:s}", "state", "serving");
+	state = r.wait == LB_LEAVE_FOR_NOTHING ? "left" : r.blocked ? "blocked" : "leaving";
+	return json_pack("{s:s,s:s,s:s,s:I,s:o*,s:b,s:I,s:I,s:I,s:I}", "state", state, "waits_for",
+			 waits[r.wait], "text", r.text, "since_ms", (json_int_t)r.since_ms,
+			 "cut_in_ms",
+			 r.cut_in_ms < LB_DRAIN_OPEN ? json_integer((json_int_t)r.cut_in_ms) : NULL,
+			 "holds_sources", r.holds_sources, "flows_for_heir", (json_int_t)r.movable,
+			 "flows_awaited", (json_int_t)r.bound, "closed", (json_int_t)r.closed,
+			 "cut", (json_int_t)r.cut);
+}
+
+/* Returns the node's leave, or NULL after refusing the job. */
+static struct lb_leave *leave_of(struct lb_admin_job *job)
+{
+	struct lb_service *s = job->opts->service;
+	struct lb_leave *l = lb_service_successor(s) ? NULL : lb_service_leave(s);
+
+	if (lb_service_successor(s))
+		lb_admin_job_refuse(job, LB_ADMIN_HAS_LEFT);
+	else if (!l)
+		lb_admin_job_refuse(job,
+				    "this node shares no address with others (cluster.addresses), "
+				    "so it has nothing to leave; a stop drains its flows");
+	return l;
+}
+
+static void leave_answer(struct lb_admin_job *job, const char *refusal)
+{
+	json_t *head =
+		refusal ? NULL
+			: json_pack("{s:o}", "leave", lb_admin_leave_status(job->opts->service));
+
+	if (refusal)
+		lb_admin_job_refuse(job, refusal);
+	else if (!head || job->request.dry_run)
+		lb_admin_job_answer(job, head);
+	else
+		lb_admin_job_answer_saved(job, head);
+}
+
+void lb_admin_answer_leave(struct lb_admin_job *job)
+{
+	struct lb_leave *l = leave_of(job);
+
+	if (l)
+		leave_answer(job, job->request.dry_run
+					  ? NULL
+					  : lb_leave_begin(l, lb_admin_deadline_of(job)));
+}
+
+void lb_admin_answer_rejoin(struct lb_admin_job *job)
+{
+	struct lb_leave *l = leave_of(job);
+
+	if (l)
+		leave_answer(job, lb_leave_undo(l));
+}

@@ -1,0 +1,28 @@
+/* SPDX-License-Identifier: MIT */
+/* What the files of this folder share. */
+#ifndef LB_KERNEL_PASSING_HANDLE_H
+#define LB_KERNEL_PASSING_HANDLE_H
+
+#include "host/links.h"
+#include "kernel/object.h"
+#include "kernel/passing/program.h"
+#include "kernel/pin.h"
+
+struct lb_passing_program {
+	char name[LB_PIN_NAME_MAX];
+	struct lb_object object;
+	/* See lb_passing_program_add_udp(). It shares the maps of <object>. */
+	struct lb_object again;
+	struct lb_passing_memory memory;
+	uint32_t filter_bits;
+	int filter_fd, send_fd; /* of the programs; they belong to these objects */
+	uint64_t withdrawn_ms;  /* 0: the program answers probes */
+	struct lb_host_reader reader;
+	struct lb_links *links;
+	bool doubted; /* filters have changed, and ours may be among them */
+};
+
+/* Removes the filters of the instance with the pins <name>. 0 or -errno. */
+int lb_passing_filters_remove(const char *name, bool tell);
+
+#endif

@@ -1,0 +1,638 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See leave.h. This file must never end a flow that the heir may still take. For `lbctl leave` it
+ * must end no flow at all while clients come, because these would only connect here again.
+ */
+#include "service/leave.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/eventfd.h>
+#include <sys/param.h>
+
+#include "base/cleanup.h"
+#include "base/clock.h"
+#include "base/plural.h"
+#include "config/shared.h"
+#include "copies/copies.h"
+#include "failover/drain.h"
+#include "flow/visit.h"
+#include "service/cluster.h"
+#include "service/instance.h"
+#include "service/internal.h"
+#include "service/survival.h"
+
+#define STEP_MS 250u
+/* A program tracks /sourcez if it has asked within this time. */
+#define TRACKED_MS 10000u
+/* Most flows that one step ends. A flow in the kernel takes up to 200 microseconds. */
+#define ENDS_MAX 8192u
+/* So long a UDP flow that is no conversation may wait for an answer. */
+#define QUESTION_NS 1000000000ull
+
+/* What a step has found. */
+struct findings {
+	struct lb_leave_facts facts;
+	uint64_t risks[LB_RISK_MAX_];
+	char rule[64];                /* the last one that had a new client */
+	char source[LB_ADDR_STR_MAX]; /* the first one that this node holds */
+	char heir[LB_WIRE_NAME_MAX];
+};
+
+struct lb_leave {
+	struct lb_service *service;
+	int fd;
+	uint64_t probed_ms; /* atomic: when /sourcez was last asked; 0: never */
+
+	/* Only the main thread uses these members. */
+	uint64_t step_ms;  /* when the next step is due */
+	uint64_t *clients; /* by rule: its shared_connections at the last step; NULL: no step yet */
+	bool holds_stop;
+
+	pthread_mutex_t lock; /* guards the members below; never held during a visit */
+	struct lb_leave_plan plan;
+	struct findings found;
+	uint64_t round; /* counts the begins, so that a step notices one in between */
+	uint64_t begun_ms;
+	uint64_t until_ms; /* the deadline by lb_clock_ms(), or LB_DRAIN_OPEN, or LB_DRAIN_NEVER */
+	uint64_t closed, cut;
+};
+
+/* --- flows ------------------------------------------------------------------------------------ */
+
+/* One visit of all flows. The workers count in the last members, which are atomic. */
+struct pass {
+	const struct lb_service *service;
+	uint64_t now_ms;
+	uint64_t begun_ms; /* when the leave began; 0: that does not matter */
+	bool hopes, stops;
+	bool closes; /* idle flows */
+	bool cuts;   /* all flows; a stop also cuts those of each rule whose time is over */
+	uint64_t ends_max;
+	uint64_t risks[LB_RISK_MAX_], closed, cut;
+};
+
+/* A stop gives idle flows the time that it always does. */
+static uint64_t leave_drain_ms(const struct pass *p, const struct lb_flow_ref *f, bool udp)
+{
+	return f->rule && (p->stops || udp) ? f->rule->config->timeouts.drain_ms : 0;
+}
+
+/* UDP has no close. A flow ends when no peer seems to need it, which is when a stop would end. */
+static bool leave_close_udp(const struct pass *p, const struct lb_flow_ref *f,
+			    const struct lb_flow_snapshot *flow)
+{
+	uint64_t needed_until_ns =
+		lb_is_conversation(f, flow)
+			? flow->last_ns + lb_drain_idle_ns(leave_drain_ms(p, f, true))
+			: flow->accept_ns + QUESTION_NS;
+
+	if (lb_loop_now_ns(f->store->account->loop) < needed_until_ns)
+		return false;
+	f->store->ops->cut(f, LB_REASON_DRAINED);
+	lb_count(&f->store->account->ends.idle[flow->carrier], 1);
+	return true;
+}
+
+/* Returns whether the flow has ended. */
+static bool leave_end_flow(struct pass *p, const struct lb_flow_ref *f,
+			   const struct lb_flow_snapshot *flow, bool movable)
+{
+	bool overdue = p->cuts ||
+		       (p->stops && f->rule && p->now_ms >= lb_service_cut_ms(p->service, f->rule));
+	uint64_t ends = __atomic_load_n(&p->closed, __ATOMIC_RELAXED) +
+			__atomic_load_n(&p->cut, __ATOMIC_RELAXED);
+	bool closed;
+
+	/* Without an heir, a movable flow stays until the deadline: one may return. */
+	if (ends >= p->ends_max || (movable && (p->hopes || p->stops)) ||
+	    (!overdue && (movable || !p->closes)))
+		return false;
+	closed = flow->udp ? leave_close_udp(p, f, flow)
+			   : lb_drain_close_if_idle(f, leave_drain_ms(p, f, false));
+	if (!closed && !overdue)
+		return false;
+	if (!closed)
+		f->store->ops->cut(f, LB_REASON_DRAINED);
+	__atomic_fetch_add(closed ? &p->closed : &p->cut, 1, __ATOMIC_RELAXED);
+	return true;
+}
+
+static void leave_visit_flow(void *arg, const struct lb_flow_ref *f)
+{
+	struct pass *p = arg;
+	struct lb_flow_snapshot flow;
+	enum lb_risk risk;
+
+	lb_flow_snapshot(f, &flow);
+	risk = lb_risk_of(p->service->config, f, &flow);
+	/* Clients of this node's own address, such as monitoring, never stop coming. */
+	if (risk == LB_RISK_OWN_ADDRESS && p->begun_ms && flow.accept_ns / 1000000 > p->begun_ms)
+		return;
+	if (leave_end_flow(p, f, &flow, risk == LB_RISK_NOT_COPIED))
+		return;
+	__atomic_fetch_add(&p->risks[risk], 1, __ATOMIC_RELAXED);
+	if (risk == LB_RISK_SOCKETS && p->hopes && lb_config_has_heir(p->service->config))
+		f->store->ops->follow(f, LB_FLOW_NODE_LEAVES);
+}
+
+static void leave_visit_flows(struct pass *p)
+{
+	lb_flows_visit(&p->service->limits.stores,
+		       (struct lb_flow_visitor){.visit = leave_visit_flow, .arg = p});
+}
+
+void lb_leave_end_bound(struct lb_leave *l)
+{
+	struct pass p = {
+		.service = l->service, .stops = true, .cuts = true, .ends_max = UINT64_MAX};
+
+	leave_visit_flows(&p);
+}
+
+/* --- facts ------------------------------------------------------------------------------------ */
+
+/* Only clients of a shared address count, because no other node could take the others. */
+static void leave_find_clients(struct lb_leave *l, struct findings *f)
+{
+	LB_AUTO_FREE struct lb_counters *sums = NULL;
+	struct lb_service *s = l->service;
+	bool first = !l->clients;
+
+	l->clients = l->clients ?: calloc(LB_RULES_MAX, sizeof(*l->clients));
+	lb_service_hold(s);
+	sums = lb_service_collect(s);
+	lb_service_let_go(s);
+	f->facts.new_clients = !sums || !l->clients;
+	for (size_t i = 0; sums && l->clients && i < s->rules_count; i++) {
+		const struct lb_rule_config *rule = s->rules[i].config;
+
+		if (!first && rule && sums[i].shared_connections > l->clients[i]) {
+			f->facts.new_clients = true;
+			(void)snprintf(f->rule, sizeof(f->rule), "%s", rule->name);
+		}
+		l->clients[i] = sums[i].shared_connections;
+	}
+}
+
+/* Free the result with free(3). NULL: there is no memory. */
+static struct lb_copies_report *leave_ask_copies(const struct lb_leave *l)
+{
+	struct lb_copies_report *r = malloc(sizeof(*r));
+
+	if (r)
+		lb_copies_report(l->service->copies, r);
+	return r;
+}
+
+static void leave_find_copies(const struct lb_leave *l, struct findings *f)
+{
+	LB_AUTO_FREE struct lb_copies_report *r = leave_ask_copies(l);
+
+	/* Without memory, the facts of the last step stay. */
+	if (!r)
+		return;
+	memcpy(f->heir, r->effective_heir, sizeof(f->heir));
+	f->facts.has_heir = *f->heir;
+	/* The heir may have answered that it has no room. */
+	f->facts.settled = r->settled && r->acknowledged >= r->flows;
+	f->facts.holds_sources = false;
+	for (uint32_t i = 0; i < r->sources_count && !f->facts.holds_sources; i++) {
+		struct lb_addr addr;
+
+		f->facts.holds_sources = r->sources[i].state != LB_COPIES_SOURCE_AWAY;
+		lb_addr_from_bytes(&addr, (const uint8_t *)r->sources[i].addr, 0);
+		lb_addr_format_host(&addr, f->source);
+	}
+}
+
+static void leave_find_flows(const struct lb_leave *l, struct pass *p, struct findings *f)
+{
+	leave_visit_flows(p);
+	memcpy(f->risks, p->risks, sizeof(f->risks));
+	f->risks[LB_RISK_OLD_DAEMON] = lb_service_predecessor(l->service).flows;
+	/* Still older daemons do not tell their flows, but they end with their last one. */
+	if (!f->risks[LB_RISK_OLD_DAEMON])
+		f->risks[LB_RISK_OLD_DAEMON] = lb_instance_has_former(l->service->instance);
+	f->facts.movable = f->risks[LB_RISK_NOT_COPIED];
+	f->risks[LB_RISK_NOT_COPIED] = 0;
+	f->facts.bound = 0;
+	for (enum lb_risk i = 0; i < LB_RISK_MAX_; i++)
+		f->facts.bound += f->risks[i];
+}
+
+static bool leave_is_tracked(const struct lb_leave *l, uint64_t now_ms)
+{
+	uint64_t probed_ms = __atomic_load_n(&l->probed_ms, __ATOMIC_RELAXED);
+
+	return probed_ms && now_ms < probed_ms + TRACKED_MS;
+}
+
+/* --- words ------------------------------------------------------------------------------------ */
+
+static void leave_print_flows(const struct findings *f, FILE *out)
+{
+	static const char *const helps[] = {
+#define LB_RISK(symbol, word, help) help,
+#include "service/risks.def"
+#undef LB_RISK
+	};
+	const char *separator = ":";
+
+	fprintf(out, "waiting for the end of %s that no other node can continue",
+		LB_COUNTED(f->facts.bound, "flow"));
+	for (enum lb_risk i = 0; i < LB_RISK_MAX_; i++) {
+		if (!f->risks[i])
+			continue;
+		fprintf(out, "%s %" PRIu64 " %s", separator, f->risks[i], helps[i]);
+		separator = ";";
+	}
+}
+
+static void leave_print_done(const struct findings *f, FILE *out)
+{
+	if (f->facts.holds_sources && f->facts.movable)
+		fprintf(out, "%s has the copies of %s; ", f->heir,
+			LB_COUNTED(f->facts.movable, "flow"));
+	if (f->facts.holds_sources)
+		fputs("nothing tracks /sourcez, so stop keepalived now; then ", out);
+	fputs("this node may be switched off", out);
+}
+
+static void leave_print_wait(const struct lb_leave_plan *p, const struct findings *f, FILE *out)
+{
+	const char *flows = LB_COUNTED(f->facts.movable, "flow");
+
+	switch (p->wait) {
+	case LB_LEAVE_FOR_CLIENTS:
+		if (p->blocked)
+			fprintf(out,
+				"rule %s still gets new clients; keepalived or BIRD has to track "
+				"/readyz",
+				f->rule);
+		else
+			fputs("/readyz fails; waiting until no new clients come", out);
+		break;
+	case LB_LEAVE_FOR_FLOWS:
+		leave_print_flows(f, out);
+		break;
+	case LB_LEAVE_FOR_HEIR:
+		fprintf(out, "no heir is alive and staying, so %s would not survive", flows);
+		break;
+	case LB_LEAVE_FOR_COPIES:
+		fprintf(out, "%s has not yet acknowledged the copies of %s", f->heir, flows);
+		break;
+	case LB_LEAVE_FOR_SOURCES:
+		fprintf(out, "/sourcez fails; keepalived has not yet removed the source %s",
+			f->source);
+		break;
+	case LB_LEAVE_FOR_HANDOVER:
+		fprintf(out, "the sources have gone; no other node has taken %s yet", flows);
+		break;
+	case LB_LEAVE_FOR_NOTHING:
+		leave_print_done(f, out);
+		break;
+	}
+}
+
+/* The lock is held. */
+static void leave_describe(const struct lb_leave *l, char text[LB_LEAVE_TEXT_MAX])
+{
+	FILE *out = fmemopen(text, LB_LEAVE_TEXT_MAX, "w");
+
+	*text = '\0';
+	if (!out)
+		return;
+	leave_print_wait(&l->plan, &l->found, out);
+	(void)fclose(out);
+	text[LB_LEAVE_TEXT_MAX - 1] = '\0';
+}
+
+/* --- steps ------------------------------------------------------------------------------------ */
+
+/* The lock is held. */
+static void leave_take_findings(struct lb_leave *l, const struct findings *f, const struct pass *p)
+{
+	const struct lb_leave_plan was = l->plan;
+	char text[LB_LEAVE_TEXT_MAX];
+
+	l->found = *f;
+	l->closed += p->closed;
+	l->cut += p->cut;
+	lb_leave_plan_step(&l->plan, &f->facts, p->now_ms);
+	l->holds_stop = lb_leave_plan_holds_stop(&l->plan, &f->facts, p->now_ms);
+	if (l->plan.phase == LB_LEAVE_COPYING && was.phase != LB_LEAVE_COPYING)
+		lb_copies_set_leaving(l->service->copies, true);
+	/* A stop does not wait for the operator, so it has no advice. */
+	if ((l->plan.wait == was.wait && l->plan.blocked == was.blocked) ||
+	    (l->plan.stops && l->plan.wait == LB_LEAVE_FOR_NOTHING))
+		return;
+	leave_describe(l, text);
+	lb_log(l->plan.blocked ? LB_LOG_WARN : LB_LOG_INFO, "leave: %s", text);
+}
+
+static void leave_step(struct lb_leave *l, uint64_t now_ms)
+{
+	struct pass p = {.service = l->service, .now_ms = now_ms, .ends_max = ENDS_MAX};
+	struct lb_leave_plan plan;
+	uint64_t round, until_ms;
+	struct findings f;
+
+	pthread_mutex_lock(&l->lock);
+	plan = l->plan;
+	f = l->found;
+	round = l->round;
+	until_ms = l->until_ms;
+	p.begun_ms = l->begun_ms;
+	pthread_mutex_unlock(&l->lock);
+
+	leave_find_clients(l, &f);
+	leave_find_copies(l, &f);
+	f.facts.quiet_ms = MAX(l->service->config->shutdown_delay_ms, LB_LEAVE_QUIET_MS);
+	f.facts.tracked = leave_is_tracked(l, now_ms);
+	f.facts.has_deadline = until_ms < LB_DRAIN_OPEN;
+	f.facts.overdue = now_ms >= until_ms;
+	p.stops = plan.stops;
+	p.hopes = plan.hopes || f.facts.has_heir;
+	p.closes = plan.quiet && !f.facts.new_clients && until_ms != LB_DRAIN_NEVER;
+	p.cuts = f.facts.overdue && (p.stops || p.closes);
+	leave_find_flows(l, &p, &f);
+
+	pthread_mutex_lock(&l->lock);
+	if (l->round == round && l->plan.phase)
+		leave_take_findings(l, &f, &p);
+	pthread_mutex_unlock(&l->lock);
+}
+
+int lb_leave_look(struct lb_leave *l)
+{
+	uint64_t now_ms = lb_clock_ms();
+	eventfd_t count;
+
+	if (!l)
+		return -1;
+	if (!eventfd_read(l->fd, &count))
+		l->step_ms = 0;
+	if (!lb_leave_phase(l)) {
+		free(LB_TAKE_PTR(l->clients));
+		return -1;
+	}
+	if (now_ms < l->step_ms)
+		return (int)(l->step_ms - now_ms);
+	/* The flows belong to a daemon that is taking over. */
+	if (!l->service->released)
+		leave_step(l, now_ms);
+	l->step_ms = lb_clock_ms() + STEP_MS;
+	return STEP_MS;
+}
+
+int lb_leave_fd(const struct lb_leave *l)
+{
+	return l ? l->fd : -1;
+}
+
+/* --- begin and end ---------------------------------------------------------------------------- */
+
+/* The lock is held. */
+static void leave_start(struct lb_leave *l, enum lb_leave_phase phase)
+{
+	l->round++;
+	l->begun_ms = lb_clock_ms();
+	l->until_ms = LB_DRAIN_OPEN;
+	l->closed = l->cut = 0;
+	l->found = (struct findings){};
+	lb_leave_plan_begin(&l->plan, phase, l->begun_ms);
+	lb_copies_set_leaving(l->service->copies, true);
+}
+
+/* The lock is held. */
+static void leave_set_deadline(struct lb_leave *l, uint64_t ms)
+{
+	if (ms != LB_DRAIN_OPEN)
+		l->until_ms = ms == LB_DRAIN_NEVER ? ms : lb_clock_ms() + ms;
+	/* The caller must not get the verdict from before its change. */
+	l->plan.blocked = false;
+	(void)eventfd_write(l->fd, 1);
+}
+
+/* Whether another node is alive and does not leave. An older version may be such a node. */
+static bool leave_has_successor(const struct lb_leave *l)
+{
+	LB_AUTO_FREE struct lb_copies_report *r = leave_ask_copies(l);
+	struct lb_gossip_report members;
+	uint32_t gone = 1;
+
+	lb_gossip_look(lb_cluster_gossip(l->service->cluster), &members, NULL, NULL);
+	for (uint32_t i = 0; r && i < r->peers_count; i++) {
+		if (r->peers[i].reachable && !r->peers[i].leaving)
+			return true;
+		gone += r->peers[i].reachable;
+	}
+	return members.states[LB_MEMBER_ALIVE] > gone;
+}
+
+const char *lb_leave_begin(struct lb_leave *l, uint64_t deadline_ms)
+{
+	const bool may = deadline_ms < LB_DRAIN_OPEN || leave_has_successor(l);
+	const char *refusal = NULL;
+
+	pthread_mutex_lock(&l->lock);
+	if (!l->plan.phase && !may) {
+		refusal =
+			"no other node is alive and staying, so clients would have nowhere to go; "
+			"with --deadline this node leaves all the same";
+	} else if (!l->plan.phase) {
+		leave_start(l, LB_LEAVE_WITHDRAWING);
+		lb_info("leave: this node leaves, by lbctl; /readyz fails");
+	}
+	if (!refusal && !l->plan.stops)
+		leave_set_deadline(l, deadline_ms);
+	pthread_mutex_unlock(&l->lock);
+	return refusal;
+}
+
+const char *lb_leave_undo(struct lb_leave *l)
+{
+	const char *refusal = NULL;
+
+	pthread_mutex_lock(&l->lock);
+	if (l->plan.stops) {
+		refusal = "the daemon was told to stop";
+	} else if (l->plan.phase) {
+		l->plan = (struct lb_leave_plan){};
+		lb_copies_set_leaving(l->service->copies, false);
+		lb_info("leave: this node rejoins, by lbctl");
+	}
+	pthread_mutex_unlock(&l->lock);
+	return refusal;
+}
+
+bool lb_leave_begin_stop(struct lb_leave *l)
+{
+	LB_AUTO_FREE struct lb_copies_report *r = l ? leave_ask_copies(l) : NULL;
+	const struct lb_service *s;
+	uint64_t until_ms = 0;
+
+	if (!r)
+		return false;
+	s = l->service;
+	for (size_t i = 0; i < s->rules_count; i++)
+		if (s->rules[i].config)
+			until_ms = MAX(until_ms, lb_service_cut_ms(s, &s->rules[i]));
+	pthread_mutex_lock(&l->lock);
+	if (!l->plan.phase) {
+		leave_start(l, LB_LEAVE_WITHDRAWING);
+		/* /readyz has failed since the signal. */
+		l->plan.client_ms -= MIN(s->config->shutdown_delay_ms, l->plan.client_ms);
+	}
+	l->plan.stops = true;
+	l->until_ms = until_ms;
+	pthread_mutex_unlock(&l->lock);
+	l->step_ms = 0;
+	/* An heir that is missing just now gets a moment to return, if there are copies for it. */
+	return (r->flows || (*r->heir && *r->effective_heir)) && lb_leave_holds_stop(l);
+}
+
+bool lb_leave_holds_stop(struct lb_leave *l)
+{
+	(void)lb_leave_look(l);
+	return l->holds_stop;
+}
+
+bool lb_leave_has_hope(const struct lb_leave *l)
+{
+	return l->found.facts.has_heir && l->found.facts.movable;
+}
+
+/* --- for others ------------------------------------------------------------------------------- */
+
+struct lb_leave *lb_service_leave(const struct lb_service *s)
+{
+	return s->leave;
+}
+
+enum lb_leave_phase lb_leave_phase(struct lb_leave *l)
+{
+	enum lb_leave_phase phase;
+
+	if (!l)
+		return LB_LEAVE_NONE;
+	pthread_mutex_lock(&l->lock);
+	phase = l->plan.phase;
+	pthread_mutex_unlock(&l->lock);
+	return phase;
+}
+
+void lb_leave_note_probe(struct lb_leave *l)
+{
+	if (l)
+		__atomic_store_n(&l->probed_ms, lb_clock_ms(), __ATOMIC_RELAXED);
+}
+
+void lb_leave_report(struct lb_leave *l, struct lb_leave_report *ret)
+{
+	uint64_t now_ms;
+
+	*ret = (struct lb_leave_report){.cut_in_ms = LB_DRAIN_OPEN};
+	if (!l)
+		return;
+	pthread_mutex_lock(&l->lock);
+	now_ms = lb_clock_ms();
+	if (l->plan.phase) {
+		*ret = (struct lb_leave_report){
+			.phase = l->plan.phase,
+			.wait = l->plan.wait,
+			.blocked = l->plan.blocked,
+			.holds_sources = l->found.facts.holds_sources,
+			.since_ms = now_ms - l->begun_ms,
+			.cut_in_ms = l->until_ms >= LB_DRAIN_OPEN
+					     ? l->until_ms
+					     : l->until_ms - MIN(now_ms, l->until_ms),
+			.movable = l->found.facts.movable,
+			.bound = l->found.facts.bound,
+			.closed = l->closed,
+			.cut = l->cut,
+		};
+		leave_describe(l, ret->text);
+	}
+	pthread_mutex_unlock(&l->lock);
+}
+
+/* --- takeovers -------------------------------------------------------------------------------- */
+
+/* A leave that a stop has begun ends with its daemon. */
+json_t *lb_leave_export(struct lb_leave *l)
+{
+	struct lb_leave_report r;
+
+	if (!l)
+		return NULL;
+	lb_leave_report(l, &r);
+	return json_pack("{s:b,s:i,s:I,s:I,s:b,s:I,s:I}", "tracked",
+			 leave_is_tracked(l, lb_clock_ms()), "phase",
+			 l->service->stop_ms ? LB_LEAVE_NONE : (int)r.phase, "since_ms",
+			 (json_int_t)r.since_ms, "cut_in_ms",
+			 r.cut_in_ms < LB_DRAIN_OPEN ? (json_int_t)r.cut_in_ms : -1, "never",
+			 r.cut_in_ms == LB_DRAIN_NEVER, "closed", (json_int_t)r.closed, "cut",
+			 (json_int_t)r.cut);
+}
+
+static uint64_t leave_number(const json_t *told, const char *key)
+{
+	return (uint64_t)MAX(json_integer_value(json_object_get(told, key)), 0);
+}
+
+void lb_leave_import(struct lb_leave *l, const json_t *told)
+{
+	const uint64_t phase = leave_number(told, "phase");
+
+	if (json_is_true(json_object_get(told, "tracked")))
+		lb_leave_note_probe(l);
+	if (!l || !phase)
+		return;
+	pthread_mutex_lock(&l->lock);
+	leave_start(l, (enum lb_leave_phase)MIN(phase, LB_LEAVE_RELEASING));
+	l->begun_ms -= MIN(leave_number(told, "since_ms"), l->begun_ms);
+	l->closed = leave_number(told, "closed");
+	l->cut = leave_number(told, "cut");
+	if (json_is_true(json_object_get(told, "never")))
+		leave_set_deadline(l, LB_DRAIN_NEVER);
+	else if (json_integer_value(json_object_get(told, "cut_in_ms")) >= 0)
+		leave_set_deadline(l, leave_number(told, "cut_in_ms"));
+	pthread_mutex_unlock(&l->lock);
+	lb_info("leave: this node goes on leaving");
+}
+
+/* --- create and free -------------------------------------------------------------------------- */
+
+int lb_leave_open(struct lb_service *s)
+{
+	LB_AUTO_FREE struct lb_leave *l = NULL;
+
+	if (!lb_config_shares_addresses(s->config))
+		return 0;
+	l = calloc(1, sizeof(*l));
+	if (l)
+		l->fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
+	if (!l || l->fd < 0) {
+		int err = -errno;
+
+		lb_err("cluster: %s", strerror(-err));
+		return err;
+	}
+	l->service = s;
+	pthread_mutex_init(&l->lock, NULL);
+	s->leave = LB_TAKE_PTR(l);
+	return 0;
+}
+
+void lb_leave_close(struct lb_leave **l)
+{
+	if (!*l)
+		return;
+	lb_cleanup_close(&(*l)->fd);
+	pthread_mutex_destroy(&(*l)->lock);
+	free((*l)->clients);
+	free(LB_TAKE_PTR(*l));
+}
