@@ -59,3 +59,31 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot read {{ $value }} files of its configuration, so the next reload will be refused"
+
+      - alert: FlowsWithoutHeir
+        expr: l4lb_cluster_flows_copied > 0 and l4lb_cluster_heir_alive == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has no living heir, so {{ $value }} more flows would end with it"
+
+      - alert: CopiesMissing
+        expr: l4lb_cluster_flows_copied - l4lb_cluster_flows_surviving > 10 + l4lb_cluster_flows_copied / 10 and l4lb_cluster_heir_alive == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the heir lacks the copies of {{ $value }} flows"
+
+      - alert: PeerNotPassable
+        expr: l4lb_cluster_peers_unpassable > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot pass packets to {{ $value }} nodes, so moving an address would cut their flows"
+
+      - alert: WrongSetUp
+        expr: l4lb_cluster_setup_faults > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} wrong settings for its shared addresses; `lbctl cluster` lists them"

@@ -1,4 +1,5 @@
-# The load balancer of docs/ha.md, the same on every node.
+# The same for every node. The nodes know nothing of each other, so a change of nodes cuts
+# connections; with lb-1.yaml it does not. See docs/ha.md.
 rules:
   - name: web
     # Any address, because the virtual address moves between the nodes.

@@ -2,6 +2,7 @@
 """
 `scripts/test` selects end-to-end tests by tests/core.txt, thins them out and groups them.
 """
+import ast
 import os
 import re
 import shutil
@@ -98,3 +99,17 @@ def test_all_keeps_the_products_and_a_group_stays_in_one_process(run):
     ran = re.findall(r"\[(gw\d)\] .* PASSED \S+@(\d+)", said)
     assert len(ran) == 45
     assert len(set(ran)) == len({group for _, group in ran}) == 3
+
+
+def test_make_test_can_collect_without_the_packages_of_other_tests():
+    """It collects all files, but has only the packages of `scripts/install-deps --test`."""
+    def imports(path):
+        for node in ast.parse(path.read_text()).body:
+            if isinstance(node, (ast.Import, ast.ImportFrom)):
+                for name in node.names:
+                    yield from f"{getattr(node, 'module', '')}.{name.name}".split(".")
+    needs = {path: set(imports(path)) for path in (selection.ROOT / "tests/e2e").rglob("*.py")}
+    lacking = {"psycopg2", "pymysql", "jsonschema", "selenium", "etcd"}
+    while more := {path.stem for path, names in needs.items() if names & lacking} - lacking:
+        lacking |= more
+    assert not {name for name in lacking if name.startswith(("test_", "conftest"))}

@@ -147,9 +147,12 @@ def hold(host, names=tuple(RULES)):
         return not others
 
     def report():
-        return "\n".join(["each flow is on its path",
-                          host.sh(f"{host.lbctl} status; {host.lbctl} flows --limit 80"),
-                          *(f"{f.name} {f.client}: {path}" for f, path in strays().items())])
+        listed = host.sh(f"{host.lbctl} flows --limit 65536").splitlines()
+        lines = ["each flow is on its path"]
+        for flow, path in strays().items():
+            lines += [f"{flow.name} {flow.client}: {path}",
+                      *(line for line in listed if line.startswith(f"{flow.client} "))]
+        return "\n".join([*lines, host.sh(f"{host.lbctl} status")])
     wait_until(arrived, 30, report, every=PAUSE)
     return flows
 

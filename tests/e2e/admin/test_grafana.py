@@ -55,7 +55,9 @@ def troubled(net, daemon, folder):
              rule("secure", "10.81.0.1:6693", [good], tls=certs),
              rule("names", "10.81.0.1:6694", [good],
                   sni=[{"names": ["app.example"], "name": "app", "backends": [good]}])]
-    config = {"rules": rules, "graft": {"max_flows": 1024}}
+    config = {"rules": rules, "graft": {"max_flows": 1024},
+              "cluster": {"name": "n", "bind_addr": "127.0.0.1:7946", "insecure": True,
+                          "addresses": ["192.0.2.10"], "heir": "m"}}
     with daemon(config) as d:
         lanes.skip_without("graft", d)
         d.configure({**config, "rules": [{**rules[0], "listen": "nowhere"}]})
@@ -125,7 +127,7 @@ def test_each_query_of_the_dashboard_and_the_alerts_has_an_answer(prometheus):
     assert sorted(found) == ["guarded", "names", "names/app"]
 
     rules = [r for group in prometheus("rules")["groups"] for r in group["rules"]]
-    assert len(rules) == 8 and all(r["health"] == "ok" for r in rules), rules
+    assert len(rules) == 12 and all(r["health"] == "ok" for r in rules), rules
     for r in rules:
         for name, chosen in re.findall(r"(l4lb_\w+)(?:\{([^}]*)\})?", r["query"]):
             sample, *_ = ask(prometheus, name)

@@ -209,7 +209,8 @@ def test_the_reference_has_every_metric_with_its_labels(daemon):
     rules = [rule("r", "10.81.0.1:6690", ["10.81.1.2:7690"], deny_list=["10.99.0.0/16"]),
              {"name": "u", "protocol": "udp", "listen": "10.81.0.1:6690",
               "backends": ["10.81.1.2:7690"]}]
-    cluster = {"enabled": True, "name": "n", "bind_addr": "10.81.0.1:7946", "insecure": True}
+    cluster = {"enabled": True, "name": "n", "bind_addr": "10.81.0.1:7946", "insecure": True,
+               "addresses": ["192.0.2.10"], "heir": "m"}
     with daemon({"rules": rules, "cluster": cluster}) as d:
         page, there = d.lbctl("metrics").stdout, d.metrics()
     kinds = dict(re.findall(r"^# TYPE (\w+) (\w+)$", page, re.M))
@@ -249,10 +250,20 @@ def test_the_alerts_fire_when_they_should(tmp_path):
                    series("l4lb_tls_file_expiry_seconds",
                           "%dx20" % (3600 * (23 if bad else 25)), **web, key="tls.client_crl",
                           file="revoked.pem"),
-                   series("l4lb_unreadable_files", "1x20" if bad else "0x20", **at)]
+                   series("l4lb_unreadable_files", "1x20" if bad else "0x20", **at),
+                   series("l4lb_cluster_flows_copied", "1000x20", **at),
+                   series("l4lb_cluster_flows_surviving", "0x20" if bad else "950x20", **at),
+                   series("l4lb_cluster_heir_alive", "0x20" if bad else "1x20", **at),
+                   series("l4lb_cluster_peers_unpassable", "1x20" if bad else "0x20", **at),
+                   series("l4lb_cluster_setup_faults", "1x20" if bad else "0x20", **at)]
+    # Copies can only be missing at an heir that lives.
+    inputs += [series(f"l4lb_cluster_{name}", f"{value}x20", instance="behind") for name, value
+               in (("flows_copied", 1000), ("flows_surviving", 800), ("heir_alive", 1))]
     names = re.findall(r"alert: (\w+)", alerts.read_text())
-    assert len(names) == 8
-    fired = [{"labels": f'{{alertname="{name}", instance="ill"}}', "value": 1} for name in names]
+    assert len(names) == 12
+    where = {name: "behind" if name == "CopiesMissing" else "ill" for name in names}
+    fired = [{"labels": f'{{alertname="{name}", instance="{instance}"}}', "value": 1}
+             for name, instance in where.items()]
     (tmp_path / "test.yaml").write_text(json.dumps({
         "rule_files": [str(alerts)], "evaluation_interval": "1m",
         "tests": [{"interval": "1m", "input_series": inputs, "promql_expr_test": [

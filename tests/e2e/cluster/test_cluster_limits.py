@@ -81,9 +81,11 @@ class Cluster:
 
     def allowed(self):
         """How far the limit may be exceeded, as the nodes report it: the smallest value."""
-        rows = [next((r for r in d.ctl("cluster")["limits"] if r.get("rule") == "r"), None)
-                for d in self.daemons]
-        return min(r["burst"] + r["overshoot"] for r in rows if r)
+        def rows():
+            return [r for d in self.daemons for r in d.ctl("cluster")["limits"]
+                    if r.get("rule") == "r"]
+        # A node lists no limit while its clients wait for a CPU, and its leases have ended.
+        return min(r["burst"] + r["overshoot"] for r in wait_until(rows, 10, "a limit is listed"))
 
     def on_nat(self, node):
         """How many connections the kernel of a node has begun."""
@@ -185,7 +187,7 @@ def test_a_client_of_one_node_gets_its_limit(ready_to_test, folder, more, path):
 
 def test_a_partition_stays_within_the_reported_overshoot(cluster):
     def shares():
-        return [d.ctl("cluster")["limits"][0]["share"] for d in cluster.daemons]
+        return [sum(r["share"] for r in d.ctl("cluster")["limits"]) for d in cluster.daemons]
     limit, sources = LIMITS["client"]
     cluster.start(limit)
     crowd = cluster.connect(sources, 0, 0, 0, RATE, RATE)
@@ -236,7 +238,8 @@ def test_the_limit_holds_through_a_reload_and_an_upgrade(cluster):
     taken = time.monotonic()
     time.sleep(5)
     end = time.monotonic()
-    lent = cluster.daemons[2].ctl("cluster")["limits"][0]["lent"]
+    wait_until(lambda: sum(r["lent"] for r in cluster.daemons[2].ctl("cluster")["limits"]) >
+               RATE / 2 / NODES * 0.9, 10, "a node without clients lends its quota", 0.1)
     # Without `cluster`, each node has the whole limit for itself. A large burst makes up for
     # clients that a busy machine delays.
     for i, d in enumerate(cluster.daemons):
@@ -249,7 +252,6 @@ def test_the_limit_holds_through_a_reload_and_an_upgrade(cluster):
     within(crowd, begin, changed, RATE // 2)
     within(crowd, changed, taken, RATE // 2)
     within(crowd, taken, end, RATE // 2)
-    assert lent > RATE / 2 / NODES * 0.9
     within(crowd, alone, last, burst=RATE)
 
 

@@ -1,13 +1,11 @@
 # SPDX-License-Identifier: MIT
 """
-Several load balancers share one service address: what samples/ha and docs/ha.md promise. Two nodes
-use keepalived and three use BIRD. The tests show which node serves when one fails, how long none
-does, and which connections are cut.
+Several load balancers share one address: what samples/ha and docs/ha.md promise, with keepalived
+and BIRD. With a cluster, real programs go on while every node is rebooted. Without one, the tests
+show which node serves when one fails, and how long none does. `-rP` prints the pauses.
 """
 import contextlib
 import re
-import shutil
-import signal
 import time
 
 import pytest
@@ -15,18 +13,12 @@ import pytest
 from lbtest import clients
 from lbtest.backends import Backend
 from lbtest.daemon import rule
-from lbtest.ha import BACKENDS, SAMPLES, VIP, Outside, Site, Steady, names_itself, open_one, patient
+from lbtest.ha import (BACKENDS, BGP, CLIENTS, SAMPLES, VRRP, Samples, Steady, names_itself,
+                       open_one, patient)
+from lbtest.long_lived import Download, Login, Transaction, Vpn
 from lbtest.net import BACKEND, CLIENT
-from lbtest.process import ROOT, run, wait_until
-
-
-@pytest.fixture
-def needs():
-    """needs(program, package) skips the test when <program> is not installed."""
-    def check(program, package):
-        if not shutil.which(program):
-            pytest.skip(f"{program} is missing (package {package})")
-    return check
+from lbtest.process import ROOT, wait_until
+from lbtest.site import BACK
 
 
 def test_the_documentation_links_to_what_is_tested():
@@ -58,7 +50,122 @@ def test_nodes_agree_on_backends_listed_in_any_order(net, folder, daemon):
         assert set(found[0]) == set(addrs), "one backend got none of the forty clients"
 
 
-# --- VRRP ---------------------------------------------------------------------------------------
+# --- connections outlive their node -------------------------------------------------------------
+
+SIZES = [pytest.param(100 << 20, id="100MiB"),
+         pytest.param(9 << 30, id="9GiB", marks=pytest.mark.long)]
+
+
+class Story:
+    """Four programs that stay for the whole story, and more flows before each reboot."""
+
+    def __init__(self, site, size):
+        self.site, self.talkers = site, []
+        self.programs = [Transaction(site), Login(site), Vpn(site),
+                         Download(site, size, rate=size / 25)]
+
+    def add_talkers(self):
+        self.talkers += [self.site.talkers.open((self.site.address, 80), "tcp", "web")
+                         for _ in range(12)]
+        self.assert_goes_on()
+
+    def assert_goes_on(self):
+        for program in self.programs:
+            program.assert_goes_on()
+        self.site.assert_talk(self.talkers, seconds=70)
+
+    def end(self, exact_udp):
+        """No daemon may find fault with the samples. Each flow must get one exact log line."""
+        self.site.wait_zero(("l4lb_cluster_setup_faults", "l4lb_cluster_peers_unpassable"), 20)
+        counts = {program: program.end() for program in self.programs}
+        self.site.finish(self.talkers)
+        self.site.wait_empty()
+        for program, (up, down) in counts.items():
+            wait_until(lambda p=program: any(map(p.is_mine, self.site.lines())), 20,
+                       f"{program} has a log line", every=0.1)
+            lines = list(filter(program.is_mine, self.site.lines()))
+            print(f"{program.rule}: longest pause {program.pause:.2f} s, bytes {up} and {down}, "
+                  f"logged {[(line['up'], line['down']) for line in lines]}")
+            assert len(lines) == 1, lines
+            logged = int(lines[0]["up"]), int(lines[0]["down"])
+            if program.rule != "wireguard":
+                assert logged == (up, down), lines
+                continue
+            for count, (arrived, sent) in zip(logged, (up, down)):
+                assert (arrived if exact_udp else arrived / 2) <= count <= sent, lines
+        print(f"talkers: longest pause {max(t.pause for t in self.talkers):.2f} s")
+
+
+@pytest.mark.whole
+@pytest.mark.parametrize("size", SIZES)
+@pytest.mark.parametrize("setup", [VRRP, BGP])
+def test_programs_go_on_while_each_node_leaves_and_reboots(folder, setup, size):
+    with Samples(folder, setup) as site:
+        story = Story(site, size)
+        with Steady(site.client, (site.address, 80), seconds=patient(20), says=b"?\n") as steady:
+            for node in site.nodes:
+                story.add_talkers()
+                begin = time.monotonic()
+                left = node.daemon.lbctl("leave")
+                assert not left.returncode, left
+                print(f"{node} has left after {time.monotonic() - begin:.1f} s")
+                site.boot(node)
+                story.assert_goes_on()
+        assert steady.gap() == (0, 0), "a new client was not served"
+        story.end(exact_udp=True)
+
+
+@pytest.mark.whole
+@pytest.mark.parametrize("size", SIZES)
+@pytest.mark.parametrize("setup", [VRRP, BGP])
+def test_programs_go_on_while_each_node_dies_and_returns(folder, setup, size):
+    with Samples(folder, setup) as site:
+        story = Story(site, size)
+        for node in site.nodes:
+            story.add_talkers()
+            site.wait_copied()
+            site.die(node)
+            story.assert_goes_on()
+            site.boot(node)
+        story.assert_goes_on()
+        # No sequence number tells what the dead node has forwarded by UDP since its last copy.
+        story.end(exact_udp=False)
+
+
+def open_copied(site):
+    """Returns flows that have copies, and the VRRP master, which has them."""
+    flows = [site.talkers.open((site.address, 80), "tcp", "web") for _ in range(6)]
+    site.assert_talk(flows)
+    site.wait_copied()
+    return flows, site.ways()[0]
+
+
+@pytest.mark.long
+def test_flows_go_on_when_the_link_to_the_clients_is_up_but_carries_nothing(folder):
+    with Samples(folder, VRRP, count=2) as site:
+        flows, master = open_copied(site)
+        site.router.ip(None, f"link set {master.name} nomaster")
+        site.assert_talk(flows)
+        site.wait_owner(flows, site.heir_of(master))
+        site.heal(master)
+        site.wait_owner(flows, master)
+        site.assert_talk(flows)
+        site.finish(flows)
+
+
+@pytest.mark.long
+def test_flows_go_on_when_the_backend_has_the_wrong_mac_address_for_a_source(folder):
+    with Samples(folder, VRRP, count=2) as site:
+        flows, master = open_copied(site)
+        time.sleep(6)  # keepalived repeats its first announcements after 5 s
+        # Like a router's entry, this one is not checked for a long time.
+        site.server.sysctl({"ipv4.neigh.eth0.delay_first_probe_time": 3600})
+        site.heir_of(master).announce(BACK, master.source)
+        site.assert_talk(flows)
+        site.finish(flows)
+
+
+# --- without a cluster: VRRP --------------------------------------------------------------------
 
 
 def vrrp_takeover_s(priority):
@@ -75,236 +182,119 @@ def failover_s():
     return interval * (fall + 1) + 1
 
 
-@pytest.fixture
-def vrrp(ready_to_test, folder, needs):
-    needs("keepalived", "keepalived")
-    site = Site(2, 1, folder)
-    try:
-        for d in site.daemons:
-            d.start()
-        site.keepers = []
-        for i in range(2):
-            site.keepers.append(site.keepalived(i))
-            wait_until(lambda: site.masters() == [0], 15, site.keepers[0].stdout, every=0.1)
-        yield site
-    finally:
-        site.close()
-
-
 def assert_address_moves(site, master, bound, act):
-    """Calls act(); <master> gets the address in time. Returns the seconds without service."""
-    with Steady(site.nodes[2], (VIP["vrrp"], 80)) as steady:
+    """Calls act(); <master> gets the address, and clients fail for at most <bound> seconds."""
+    with Steady(site.client, (site.address, 80)) as steady:
         steady.served()
         since = time.monotonic()
         act()
-        wait_until(lambda: site.masters()[-1:] == [master], 15,
-                   lambda: f"{master} has the address: {site.masters()}", every=0.2)
+        site.wait_ways(master)
         steady.served()
         gap, failed = steady.gap(since)
     print(f"{gap:.2f} s without service, {failed} clients; the bound is {bound:.2f} s")
     assert gap <= bound + patient(1), (gap, bound)
-    return gap
+
+
+@pytest.fixture
+def vrrp(ready_to_test, folder):
+    with Samples(folder, VRRP, cluster=False, count=2) as site:
+        site.master, site.backup = site.nodes
+        yield site
 
 
 def test_vrrp_backup_serves_new_clients_within_the_bound(vrrp):
-    client, to = vrrp.nodes[2], (VIP["vrrp"], 80)
-    held, first = client.call(None, open_one, to, None, 5)
-    # The master's cable is pulled.
-    assert_address_moves(vrrp, 1, vrrp_takeover_s(100), lambda: vrrp.cable(0, "down"))
+    master, backup, to = vrrp.master, vrrp.backup, (vrrp.address, 80)
+    held, first = vrrp.client.call(None, open_one, to, None, 5)
+    backup.run("nft", "flush", "ruleset")  # or it would drop the packets of unknown connections
+    assert_address_moves(vrrp, backup, vrrp_takeover_s(100), lambda: vrrp.cable(master, "down"))
     # The new master does not know the old flows, but its hash picks the same backend for a client.
     with held:
         held.settimeout(patient(5))
         held.sendall(b"?")
         with pytest.raises(ConnectionResetError):
             held.recv(1)
-    again, backend = client.call(None, open_one, to, None, 5)
+    again, backend = vrrp.client.call(None, open_one, to, None, 5)
     again.close()
     assert backend == first
     # A node that returns does not take the address back.
-    with Steady(client, to) as steady:
-        vrrp.cable(0, "up")
+    with Steady(vrrp.client, to) as steady:
+        vrrp.cable(master, "up")
         time.sleep(patient(vrrp_takeover_s(100)))
         steady.served()
         assert steady.gap() == (0, 0)
-    wait_until(lambda: vrrp.masters() == [1], 15, "lb-2 keeps the address")
+    vrrp.wait_ways(backup)
     # Only the load balancer is killed; its host goes on.
-    vrrp.daemons[1].crash()
-    with Steady(client, to) as steady:
-        wait_until(lambda: vrrp.masters() == [0], 15, "lb-1 has the address", every=0.2)
-        steady.served()
-        down, _ = steady.gap()
-    print(f"{down:.2f} s from the kill until clients are served; the bound is {failover_s()} s")
-    assert down <= failover_s() + patient(1)
+    assert_address_moves(vrrp, master, failover_s(), backup.daemon.crash)
 
 
 def test_vrrp_address_leaves_a_node_that_reaches_no_backend(vrrp):
     for backend in BACKENDS:
-        vrrp.nodes[0].ip(None, f"route add unreachable {backend}")
-    with Steady(vrrp.nodes[2], (VIP["vrrp"], 80)) as steady:
-        wait_until(lambda: vrrp.daemons[0].lbctl("ready", "web").returncode, 30, "checks notice",
-                   every=0.2)
-        since = time.monotonic()
-        wait_until(lambda: vrrp.masters() == [1], 15, "lb-2 has the address", every=0.2)
-        print(f"the address moved {time.monotonic() - since:.2f} s after the last check failed")
+        vrrp.master.ip(None, f"route add unreachable {backend}")
+    with Steady(vrrp.client, (vrrp.address, 80)) as steady:
+        wait_until(lambda: vrrp.master.daemon.lbctl("ready", "web").returncode, 30,
+                   "checks notice", every=0.2)
+        vrrp.wait_ways(vrrp.backup)
         steady.served()
-    assert not vrrp.daemons[0].lbctl("ready").returncode
+    assert not vrrp.master.daemon.lbctl("ready").returncode
 
 
 def test_vrrp_planned_switch_is_short(vrrp):
     """When keepalived stops first, it tells the backup, and clients hardly notice the switch."""
-    assert_address_moves(vrrp, 1, 1, lambda: vrrp.stop(vrrp.keepers[0]))
-    vrrp.daemons[0].stop()
-    vrrp.daemons[0].start()
-    vrrp.keepers[0] = vrrp.keepalived(0)
-    wait_until(lambda: "Entering BACKUP STATE" in
-               vrrp.keepers[0].stdout + vrrp.keepers[0].stderr, 15, "it is back")
-    assert vrrp.masters() == [1]
+    assert_address_moves(vrrp, vrrp.backup, 1, lambda: vrrp.stop_service(vrrp.master, "keepalived"))
 
 
-# --- BGP ----------------------------------------------------------------------------------------
-
-ROUTER = 3
+# --- without a cluster: BGP ---------------------------------------------------------------------
 
 
 @pytest.fixture
-def bgp(ready_to_test, folder, needs):
-    needs("bird", "bird2")
-    site = Site(3, 1, folder)
-    router = site.nodes[ROUTER]
-    site.outside = Outside(router)
-    try:
-        run(*router.inside(None), "sysctl", "-qw", "net.ipv4.ip_forward=1",
-            "net.ipv4.fib_multipath_hash_policy=1")
-        site.bird(ROUTER, "bird-router.conf")
-        site.announcers = []
-        for i, d in enumerate(site.daemons):
-            site.nodes[i].ip(None, f"addr add {VIP['bgp']}/32 dev lo")
-            site.nodes[i].ip(None, f"route add default via {router.addr}")
-            d.start()
-            site.bird(i, "bird-lb.conf")
-            site.announcers.append(site.announce(i))
-        wait_route(site, [0, 1, 2])
+def bgp(ready_to_test, folder):
+    with Samples(folder, BGP, cluster=False) as site:
         yield site
-    finally:
-        site.close()
-        site.outside.close()
-
-
-def wait_route(site, want, seconds=20):
-    wait_until(lambda: site.route(ROUTER) == want, seconds,
-               lambda: f"ways to {want}: {site.route(ROUTER)}", every=0.2)
 
 
 def chosen(site, times=6):
     """{client: its backend}; each client gets the same backend from whichever node it reaches."""
     found = {}
-    for source in Outside.SOURCES:
+    for source in CLIENTS:
         for _ in range(times):
-            s, backend = site.outside.call(None, open_one, (VIP["bgp"], 80), source, 5)
+            s, backend = site.client.call(None, open_one, (site.address, 80), source, 5)
             s.close()
             assert found.setdefault(source, backend) == backend
     return found
 
 
-class Held:
-    """Long-lived connections, and which node each of them goes through."""
-
-    def __init__(self, site, count):
-        self.flows = {}
-        for i in range(count):
-            source = Outside.SOURCES[i % len(Outside.SOURCES)]
-            s, _ = site.outside.call(None, open_one, (VIP["bgp"], 80), source, 5)
-            self.flows["%s:%d" % s.getsockname()] = s
-        self.node = {f["client"]: i for i, d in enumerate(site.daemons) for f in d.live_flows()}
-        assert self.flows.keys() <= self.node.keys()
-
-    def cut(self):
-        """{node: (flows it had, how many of them were cut)}; the other flows still carry bytes."""
-        result = {}
-        for name, s in list(self.flows.items()):
-            had, gone = result.get(self.node[name], (0, 0))
-            try:
-                s.settimeout(patient(5))
-                s.sendall(b"?")
-                alive = s.recv(1) == b"?"
-            except ConnectionResetError:
-                alive = False
-            if not alive:
-                self.flows.pop(name).close()
-            result[self.node[name]] = (had + 1, gone + (not alive))
-        return result
-
-    def close(self):
-        for s in self.flows.values():
-            s.close()
-
-
-def test_bgp_nodes_share_clients_and_pick_the_same_backends(bgp):
-    chosen(bgp, times=24)
+def test_bgp_nodes_share_clients_and_pick_the_same_backends_when_one_is_withdrawn(bgp):
+    before = chosen(bgp, times=24)
     # Every node has served an eighth. A flow's log line appears shortly after the flow ends.
-    wait_until(lambda: all(len(d.flows()) >= 24 for d in bgp.daemons), 5,
-               lambda: f"each has had some: {[len(d.flows()) for d in bgp.daemons]}")
-
-
-def test_bgp_clients_are_served_when_a_node_is_withdrawn(bgp):
-    before, held = chosen(bgp), Held(bgp, 120)
-    with Steady(bgp.outside, (VIP["bgp"], 80), Outside.SOURCES) as steady:
+    wait_until(lambda: all(len(n.daemon.flows()) >= 24 for n in bgp.nodes), 5,
+               lambda: f"each has had some: {[len(n.daemon.flows()) for n in bgp.nodes]}")
+    with Steady(bgp.client, (bgp.address, 80), CLIENTS) as steady:
         steady.served()
-        bgp.stop(bgp.announcers[0])
-        wait_route(bgp, [1, 2])
+        bgp.stop_service(bgp.nodes[0], "announce")
+        bgp.wait_ways(*bgp.nodes[1:])
         steady.served()
-        _, failed = steady.gap()
     # At most a handshake in progress may be cut.
-    assert failed <= 2, [t for t in steady.tries if not t[2]]
-    cut = held.cut()
-    print(f"flows, and those that are cut, by node: {cut}")
-    assert cut[0][0] == cut[0][1] > 0
-    # The router's hash also sends some flows of other nodes elsewhere, but never all of them.
-    for node in (1, 2):
-        assert cut[node][1] < cut[node][0], cut
+    assert steady.gap()[1] <= 2, [t for t in steady.tries if not t[2]]
     assert chosen(bgp) == before
-    # The node keeps flows whose clients now reach other nodes. A second signal ends it at once.
-    node = bgp.daemons[0]
-    node.process.signal(signal.SIGTERM)
-    wait_until(lambda: node.count_log("draining: "), 5, "it drains")
-    node.process.signal(signal.SIGTERM)
-    node.wait_stopped()
-    held.close()
-
-
-def test_bgp_clients_are_served_when_a_node_returns(bgp):
-    bgp.stop(bgp.announcers[2])
-    wait_route(bgp, [0, 1])
-    before, held = chosen(bgp), Held(bgp, 120)
-    with Steady(bgp.outside, (VIP["bgp"], 80), Outside.SOURCES) as steady:
-        steady.served()
-        bgp.announce(2)
-        wait_route(bgp, [0, 1, 2])
-        steady.served()
-        assert steady.gap()[1] <= 2, steady.tries
-    cut = held.cut()
-    print(f"flows, and those that are cut, by node: {cut}")
-    assert sum(gone for _, gone in cut.values()) > 0, "flows that move to the new node are cut"
-    assert chosen(bgp) == before
-    held.close()
 
 
 @pytest.mark.alone(reason="measures how soon a script and BFD withdraw a route")
 def test_bgp_clients_avoid_a_dead_node_within_seconds(bgp):
+    one, two, three = bgp.nodes
     before = chosen(bgp)
-    with Steady(bgp.outside, (VIP["bgp"], 80), Outside.SOURCES) as steady:
+    with Steady(bgp.client, (bgp.address, 80), CLIENTS) as steady:
         steady.served()
         since = time.monotonic()
-        bgp.daemons[1].crash()
-        wait_route(bgp, [0, 2])
+        two.daemon.crash()
+        bgp.wait_ways(one, three)
         steady.served(60)
         gap, failed = steady.gap(since)
         print(f"killed: some clients were not served for {gap:.2f} s ({failed})")
         # One second until the next probe, one more for its answer.
         assert gap <= 2 + patient(1)
         since = time.monotonic()
-        bgp.cable(2, "down")
-        wait_route(bgp, [0])
+        bgp.cable(three, "down")
+        bgp.wait_ways(one)
         steady.served(60)
         gap, failed = steady.gap(since)
         print(f"cable: some clients were not served for {gap:.2f} s ({failed})")

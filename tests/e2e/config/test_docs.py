@@ -32,7 +32,6 @@ NOT_RUN = {
     r"|useradd|chmod o\+x /sys/|sysctl -w ":
         "changes the host",
     r"tar -xzf layer4-lb-|layer4-lb-\S+/install": "test_dist.py runs them",
-    r"ip addr add": "test_ha.py does it",
     r"ip (route|rule) (add|replace)": "test_client_address.py runs them on a backend",
     r"ssh |kubectl |helm ": "asks another machine",
     r"docker |podman |buildah ": "an image's own test builds and runs it",

@@ -214,7 +214,6 @@ def test_keepaliveds_dns_check_asks_over_udp_in_a_service_for_tcp(net, daemon, f
         del rule["source"]
     with contextlib.closing(Dnsmasq(net, folder)) as server:
         server.set(known=["192.0.2.1"])
-        wait_until(lambda: " 1 names" in server.log.read_text(), WAIT, "dnsmasq has the name")
         with net.nft(LB, "chain c { type filter hook output priority 0; tcp dport 53 drop; }"), \
                 daemon({**config, "acceleration": "relay"}) as d:
             wait_until(lambda: d.count_log(r"7001\S*: backend .* is up") and

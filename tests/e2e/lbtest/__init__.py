@@ -9,6 +9,7 @@ Helpers of the end-to-end tests. The most important modules:
     talk     one connection with both ends in the test itself
     backends servers in threads of the test; acceptor has their accept loop
     udp      UDP clients, backends and rules, on each path
+    site     several nodes that share an address; talkers has their clients
     machine  the kernel log, memory and descriptors
     bpf      the BPF objects of a daemon
 

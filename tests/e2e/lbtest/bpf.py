@@ -5,6 +5,7 @@ the whole host and scan all processes, which is too slow for every start of a da
 """
 import contextlib
 import ctypes
+import mmap
 import os
 import re
 import struct
@@ -14,7 +15,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 _SYS_BPF = 321 if os.uname().machine == "x86_64" else 280
 
 # From linux/bpf.h.
-_NEXT_KEY, _GET_INFO = 4, 15
+_NEXT_KEY, _GET_PIN, _GET_INFO = 4, 7, 15
 _NEXT_ID = {"prog": 11, "map": 12}
 _OPEN = {"prog": 13, "map": 14}
 _INFO = {"prog": struct.Struct("I60x16s48xI"), "map": struct.Struct("I20x16s24xI")}
@@ -107,3 +108,16 @@ def count_entries(number):
             _bpf(_NEXT_KEY, "IQQ", fd, at if seen else 0, at)
             seen.add(key.raw)
     return len(seen)
+
+
+def read_array(pin):
+    """The bytes of the array that is pinned at this path. It must have BPF_F_MMAPABLE."""
+    path, info = ctypes.create_string_buffer(os.fsencode(pin)), ctypes.create_string_buffer(20)
+    fd, _ = _bpf(_GET_PIN, "Q", ctypes.addressof(path))
+    try:
+        _bpf(_GET_INFO, "IIQ", fd, len(info), ctypes.addressof(info))
+        value_size, entries = struct.unpack("12xII", info)
+        with mmap.mmap(fd, value_size * entries, prot=mmap.PROT_READ) as memory:
+            return memory[:]
+    finally:
+        os.close(fd)

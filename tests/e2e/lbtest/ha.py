@@ -1,21 +1,26 @@
 # SPDX-License-Identifier: MIT
-"""Load balancers that share one virtual address (VRRP or BGP), set up with the files samples/ha."""
+"""A Site that is set up with the files in samples/ha, where keepalived and BIRD move addresses."""
 import contextlib
-import os
+import itertools
+import re
+import shutil
 import signal
 import socket
 import threading
 import time
 
+import pytest
+
 from .backends import Backend
-from .daemon import Daemon
-from .net import PREFIX
-from .nodes import Node, Nodes
-from .process import PATIENCE, ROOT, run, wait_until
+from .long_lived import web
+from .process import PATIENCE, ROOT, wait_until
+from .site import Site
 
 SAMPLES = ROOT / "samples/ha"
-BACKENDS = ("10.82.0.201", "10.82.0.202", "10.82.0.203")
-VIP = {"vrrp": "10.82.0.100", "bgp": "192.0.2.10"}
+VRRP, BGP = "vrrp", "bgp"
+VIP = {VRRP: "10.82.0.100", BGP: "192.0.2.10"}
+BACKENDS = ("10.82.0.201", "10.82.0.202", "10.82.0.203")  # of lb.yaml
+CLIENTS = tuple(f"10.80.0.{i}" for i in range(11, 19))
 
 
 def names_itself(conn, _stop):
@@ -26,14 +31,15 @@ def names_itself(conn, _stop):
         conn.sendall(data)
 
 
-def open_one(to, source, seconds):
-    """Connects. Returns the socket and the address of the backend that answered, or OSError."""
+def open_one(to, source, seconds, says=b""):
+    """Connects. Returns the socket and the backend's first line, or raises OSError."""
     s = socket.socket()
     try:
         s.settimeout(seconds)
         if source:
             s.bind((source, 0))
         s.connect(to)
+        s.sendall(says)
         s.settimeout(max(seconds, 1.5))  # unlike the handshake, the answer waits for processes
         return s, s.makefile("rb").readline().decode().strip()
     except BaseException:
@@ -42,12 +48,10 @@ def open_one(to, source, seconds):
 
 
 class Steady:
-    """One client after the other, 50 per second. A handshake may take PATIENCE seconds."""
+    """One client after the other, 50 per second. A handshake may take <seconds>."""
 
-    PATIENCE = 0.2
-
-    def __init__(self, node, to, sources=(None,)):
-        self.to, self.sources = to, sources
+    def __init__(self, node, to, sources=(None,), seconds=0.2, says=b""):
+        self.to, self.sources, self.seconds, self.says = to, sources, seconds, says
         self.tries = []  # (when it began, source, backend or None)
         self.over = threading.Event()
         self.thread = threading.Thread(target=node.call, args=(None, self._run))
@@ -59,7 +63,7 @@ class Steady:
             number += 1
             backend = None
             with contextlib.suppress(OSError):
-                s, backend = open_one(self.to, source, self.PATIENCE)
+                s, backend = open_one(self.to, source, self.seconds, self.says)
                 s.close()
             self.tries.append((begin, source, backend or None))
             self.over.wait(max(0.0, begin + 0.02 - time.monotonic()))
@@ -81,111 +85,137 @@ class Steady:
     def gap(self, since=0.0):
         """(Seconds from the first to the last client that was not served, their number)."""
         failed = [t[0] for t in self.tries if not t[2] and t[0] >= since]
-        return (failed[-1] - failed[0] + self.PATIENCE if failed else 0.0), len(failed)
+        return (failed[-1] - failed[0] + self.seconds if failed else 0.0), len(failed)
 
 
-class Site(Nodes):
+def _sysctls(path):
+    return dict(re.findall(r"^net\.(\S+) = (.*)", path.read_text(), re.M))
+
+
+class Samples(Site):
     """
-    Load balancers, other nodes, and a node with all backends on one network. close() ends every
-    process that was started here.
+    <setup> is VRRP or BGP. With <cluster>, the nodes have lb-1.yaml, whose backends are in
+    long_lived.py. Otherwise they have lb.yaml, whose backends name themselves.
     """
 
-    def __init__(self, balancers, others, folder):
-        super().__init__(balancers + others + 1)
-        self.folder, self.running = folder, []
-        self.backends_node = self.nodes[-1]
-        for addr in BACKENDS:
-            self.backends_node.ip(None, f"addr add {addr}/24 dev eth0")
-        self.backends = [Backend(self.backends_node, 8080, names_itself, addr)
-                         for addr in BACKENDS]
-        self.daemons = [self._daemon(self.nodes[i]) for i in range(balancers)]
+    def __init__(self, folder, setup, cluster=True, count=3):
+        for program, package in (("keepalived", "keepalived"), ("bird", "bird2"),
+                                 ("ping", "iputils-ping")):
+            if not shutil.which(program):
+                pytest.skip(f"{program} is missing (package {package})")
+        super().__init__(folder, count, kinds=(), heirs=cluster, shared={4: VIP[setup]})
+        self.setup, self.address, self.services = setup, VIP[setup], {}
+        self._starts = itertools.count()
+        packaged = _sysctls(ROOT / "systemd/sysctl.conf")
+        for node in self.nodes:
+            node.config = self._text(node) + f'access_log: "{node.daemon.access_log}"\n'
+            node.daemon.metrics_addr = ("127.0.0.1", 9091)
+            node.firewall = (SAMPLES / "nftables.conf").read_text()
+            node.sysctls = {"ipv4.conf.all.rp_filter": 1, **packaged,
+                            **(_sysctls(SAMPLES / "sysctl.conf") if cluster else {})}
+            if setup == VRRP and not cluster:
+                node.on_lo = []
 
-    def _daemon(self, node):
-        d = Daemon(node, self.folder, {})
-        d.metrics_addr = ("127.0.0.1", 9091)
-        d.config.write_text((SAMPLES / "lb.yaml").read_text() + f'\naccess_log: "{d.access_log}"\n')
-        return d
+    def _text(self, node):
+        """The sample with the changes that its comments ask for."""
+        if not self.heirs:
+            return (SAMPLES / "lb.yaml").read_text()
+        text = (SAMPLES / "lb-1.yaml").read_text()
+        for old, new in (("name: lb-1", f"name: {node.name}"),
+                         ("heir: lb-2", f"heir: {self.heir_of(node).name}"),
+                         ('bind_addr: "10.83.0.1', f'bind_addr: "{node.back[4]}'),
+                         ("10.83.0.101", node.source[4]), (VIP[VRRP], self.address),
+                         ("/etc/layer4-lb/cluster.key", self.key_file)):
+            assert text.count(old) == 1, old
+            text = text.replace(old, new)
+        return text
 
-    def start(self, number, name, *command):
-        p = self.nodes[number].start(None, f"{name}-{number}-{len(self.running)}", command,
-                                     self.folder)
-        self.running.append(p)
-        return p
+    def lay_out(self):
+        super().lay_out()
+        self.client.ip(None, *(f"addr add {a}/24 dev eth0" for a in CLIENTS))
+        self.server.ip(None, "addr add 10.83.0.202/24 dev eth0")
+        if self.setup == BGP:
+            self._bird(self.router, "bird-router.conf")
+        if self.heirs:
+            self.stack.callback(Backend(self.server, 8080, web, "0.0.0.0").close)
+        for address in () if self.heirs else BACKENDS:
+            self.router.ip(None, f"addr add {address}/24 dev eth0")
+            self.stack.callback(Backend(self.router, 8080, names_itself, address).close)
 
-    def stop(self, process):
-        process.signal(signal.SIGTERM)
-        process.wait(10)
+    def start_nodes(self):
+        """Starts all services, as a boot does, and waits until every node takes part."""
+        for node in self.nodes:
+            self.start_services(node)
+            if self.setup == VRRP and not self.heirs:  # so that the first node is the master
+                self.wait_serves(node)
+        for node in self.nodes:
+            self.wait_serves(node)
 
-    def cable(self, number, state):
-        """Pulls the cable of a node ("down") or plugs it in again ("up"), at the switch's end."""
-        self._hub(f"link set port{number} {state}")
+    def _start(self, host, name, *command):
+        # Other tests keep the processors busy. VRRP and BFD would take that for a failure.
+        process = host.start(None, f"{name}-{host.namespace}-{next(self._starts)}",
+                             ["nice", "-n", "-15", *command], self.folder)
+        self.services[host, name] = process
+        self.stack.callback(process.kill)
 
-    def close(self):
-        for p in reversed(self.running):
-            if p.alive():
-                p.signal(signal.SIGTERM)
-        for p in self.running:
-            with contextlib.suppress(AssertionError):
-                p.wait(5)
-            p.kill()
-        for d in self.daemons:
-            d.kill()
-        for b in self.backends:
-            b.close()
-        super().close()
+    def _bird(self, host, config):
+        where = self.folder / f"bird-{host.namespace}"
+        self._start(host, "bird", "bird", "-f", "-c", SAMPLES / config, "-s", f"{where}.ctl")
+        return f"{where}.ctl"
 
-    # --- VRRP --------------------------------------------------------------------------------
+    def start_keepalived(self, node):
+        files = ["keepalived.conf"] * (self.setup == VRRP)
+        files += ["keepalived-sources.conf"] * self.heirs
+        where = self.folder / f"keepalived-{next(self._starts)}"
+        where.write_text("".join((SAMPLES / name).read_text() for name in files))
+        self._start(node, "keepalived", "keepalived", "--dont-fork", "--log-console", "--vrrp",
+                    "--use-file", where, "--config-id", node.name, "--pid", f"{where}.pid",
+                    "--vrrp_pid", f"{where}-vrrp.pid")
 
-    def keepalived(self, number):
-        where = self.folder / f"keepalived-{number}"
-        return self.start(number, "keepalived", "keepalived", "--dont-fork", "--log-console",
-                          "--vrrp", "--use-file", SAMPLES / "keepalived.conf",
-                          "--config-id", f"lb-{number + 1}", "--pid", f"{where}.pid",
-                          "--vrrp_pid", f"{where}-vrrp.pid")
+    def start_services(self, node):
+        node.spawn()
+        if self.setup == VRRP or self.heirs:
+            self.start_keepalived(node)
+        if self.setup == BGP:
+            self._start(node, "announce", SAMPLES / "announce", "-s",
+                        self._bird(node, "bird-lb.conf"))
 
-    def masters(self):
-        """The load balancers that have the virtual address."""
-        return [i for i in range(len(self.daemons))
-                if VIP["vrrp"] in self.nodes[i].ip(None, "-4 addr show dev eth0").stdout]
+    def stop_service(self, node, name):
+        self.services[node, name].signal(signal.SIGTERM)
+        self.services[node, name].wait(10)
 
-    # --- BGP ---------------------------------------------------------------------------------
+    def wait_serves(self, node):
+        """Waits until a node is ready, and the shared address can be reached."""
+        node.daemon.wait_ready()
+        node.wait_ready(60)
+        if self.setup == VRRP:
+            keepalived = self.services[node, "keepalived"]
+            wait_until(lambda: "(web) Entering BACKUP" in keepalived.stdout + keepalived.stderr, 30,
+                       lambda: f"keepalived has seen that\n{keepalived.stderr}", every=0.1)
+        wait_until(lambda: node in self.ways() if self.setup == BGP else len(self.ways()) == 1, 30,
+                   lambda: f"the address is at {self.ways()}", every=0.2)
 
-    def bird(self, number, config):
-        where = self.folder / f"bird-{number}"
-        return self.start(number, "bird", "bird", "-f", "-c", SAMPLES / config,
-                          "-s", f"{where}.ctl", "-P", f"{where}.pid")
+    def ways(self):
+        """The connected nodes that the router has a route to, or that are the VRRP master."""
+        if self.setup == BGP:
+            text = self.router.ip(None, f"route show {self.address}").stdout
+            return [n for n in self.nodes if f"via {n.front[4]} " in text]
+        return [n for n in self.nodes if n.connected and
+                f" {self.address}/" in n.ip(None, "-4 addr show dev eth0").stdout]
 
-    def announce(self, number):
-        return self.start(number, "announce", SAMPLES / "announce", "-s",
-                          self.folder / f"bird-{number}.ctl")
+    def wait_ways(self, *nodes):
+        wait_until(lambda: self.ways() == list(nodes), 20,
+                   lambda: f"the address is at {nodes}, not at {self.ways()}", every=0.2)
 
-    def route(self, router):
-        """The load balancers that the router has a route to."""
-        text = self.nodes[router].ip(None, f"route show {VIP['bgp']}").stdout
-        return [i for i in range(len(self.daemons)) if f"via {self.nodes[i].addr} " in text]
+    def cable(self, node, state):
+        """Pulls a node's front cable ("down") or plugs it in again ("up"), at the switch's end."""
+        self.router.ip(None, f"link set {node.name} {state}")
 
-
-class Outside(Node):
-    """Clients in another network, behind a router."""
-
-    SOURCES = tuple(f"198.51.100.{i}" for i in range(1, 9))
-
-    def __init__(self, router):
-        self.name = f"{PREFIX}{os.getpid()}out"
-        self.names = type(router.names)(self.name)
-        run("ip", "netns", "add", self.name)
-        run("ip", "link", "add", "eth1", "netns", router.name, "type", "veth", "peer", "name",
-            "eth0", "netns", self.name)
-        router.ip(None, "addr add 198.51.100.254/24 dev eth1")
-        router.ip(None, "link set eth1 up")
-        self.ip(None, "link set lo up")
-        for source in self.SOURCES:
-            self.ip(None, f"addr add {source}/24 dev eth0")
-        self.ip(None, "link set eth0 up")
-        self.ip(None, "route add default via 198.51.100.254")
-
-    def close(self):
-        run("ip", "netns", "del", self.name, check=False)
+    def boot(self, node):
+        """Like reboot(), with all services. Returns when the node takes part again."""
+        self.reboot(node, start=False)
+        self.start_services(node)
+        self.wait_serves(node)
 
 
 def patient(seconds):

@@ -2,9 +2,11 @@
 """Real UDP servers and clients around a daemon that runs a sample configuration."""
 import contextlib
 import itertools
+import os
 import random
 import signal
 import socket
+from pathlib import Path
 
 import yaml
 
@@ -177,3 +179,35 @@ def check_download_by_http3(site, moves):
     with site.net.call(site.client, socket.create_connection, (site.front, 443), SECONDS) as tcp:
         assert {flow["backend"] for flow in flows} == {f"{tcp.recv(99).decode().strip()}:9443"}
     site.assert_bulk_path("http3")
+
+
+TUNNEL = {CLIENT: "10.89.0.2", BACKEND: "10.89.0.1"}
+
+
+class Tunnel:
+    """WireGuard: the client, and the gateway at the port of the sample's first backend."""
+
+    def __init__(self, site):
+        self.site, self.devices = site, {}
+        self.keys = {side: run("wg", "genkey").stdout for side in TUNNEL}
+        self.gateway = self.start(BACKEND, CLIENT, ["listen-port", 51821])
+        self.start(CLIENT, BACKEND, of_peer=["endpoint", f"{site.front}:51820"])
+
+    def wg(self, side, command, *words, **options):
+        return run(*self.site.net.inside(side), "wg", command, self.devices[side], *words,
+                   **options).stdout
+
+    def start(self, side, other, own=(), of_peer=()):
+        device = self.devices[side] = f"wg{os.getpid()}n{next(serials)}"
+        process = self.site.spawn(side, "wireguard", "wireguard-go", "--foreground", device)
+        wait_until(Path(f"/run/wireguard/{device}.sock").exists, 20, "wireguard-go is ready")
+        self.wg(side, "set", "private-key", "/dev/stdin", *own,
+                "peer", run("wg", "pubkey", stdin=self.keys[other]).stdout.strip(),
+                "allowed-ips", TUNNEL[other], *of_peer, stdin=self.keys[side])
+        self.site.net.ip(side, f"addr add {TUNNEL[side]}/24 dev {device}")
+        self.site.net.ip(side, f"link set {device} up")
+        return process
+
+    def endpoint(self):
+        """The client's address and port, as the gateway sees them."""
+        return self.wg(BACKEND, "show", "endpoints").split()[1]

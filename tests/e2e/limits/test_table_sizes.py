@@ -90,7 +90,7 @@ def test_the_table_grows_and_the_next_daemon_finds_all_flows(net, daemon):
         net.call(CLIENT, connect, CHUNK // 4 + 256, True)
         wait_until((d.pin_dir / "lb_grafts_1").exists, 5, "the table has grown")
         # The program takes the new pairs when it has used the older ones once.
-        net.call(CLIENT, connect, CHUNK * 5 // 8 - 1024, False)
+        net.call(CLIENT, connect, CHUNK * 3 // 4 - 1024, False)
         net.call(CLIENT, connect, 2048, True)
         assert d.metric("l4lb_nat_connections_total", what="flows") == 0
         assert pairs_in_use(d, "lb_grafts_1")

@@ -113,5 +113,7 @@ def test_a_stop_cuts_and_logs_the_flows_of_all_workers(daemon):
         for _ in range(FLOWS):
             site.open()
         d.process.signal(signal.SIGTERM)
-        d.wait_stopped(20, cut=FLOWS)
+        # The first flows may be idle by now, and are closed instead.
+        told = d.wait_stopped(20)
+        assert f"of {FLOWS} flows 0 ended by themselves" in told and "cut (nat " in told, told
         assert Counter(f["reason"] for f in d.flows()) == {"drained": FLOWS}

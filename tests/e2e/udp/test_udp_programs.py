@@ -6,14 +6,12 @@ is.
 """
 import contextlib
 import itertools
-import os
 import random
 import re
 import select
 import shutil
 import signal
 import time
-from pathlib import Path
 
 import pytest
 import yaml
@@ -21,8 +19,8 @@ import yaml
 from lbtest import udp
 from lbtest.net import BACKEND, CLIENT, LB_ADDR
 from lbtest.process import run, wait_until
-from lbtest.udp_programs import (LARGE, ONE_HOST, SECONDS, Site, check_download_by_http3, dig,
-                                 serials, start_nsd)
+from lbtest.udp_programs import (LARGE, ONE_HOST, SECONDS, TUNNEL, Site, Tunnel,
+                                 check_download_by_http3, dig, start_nsd)
 from lbtest.udp_wire import every_icmp_error
 
 
@@ -82,37 +80,6 @@ def test_a_download_by_http3_arrives_whole_beside_tcp(site, moves):
 
 
 # --- WireGuard -----------------------------------------------------------------------------------
-
-TUNNEL = {CLIENT: "10.82.0.2", BACKEND: "10.82.0.1"}
-
-
-class Tunnel:
-    """The client, and the gateway at the port of the sample's first backend."""
-
-    def __init__(self, site):
-        self.site, self.devices = site, {}
-        self.keys = {side: run("wg", "genkey").stdout for side in TUNNEL}
-        self.gateway = self.start(BACKEND, CLIENT, ["listen-port", 51821])
-        self.start(CLIENT, BACKEND, of_peer=["endpoint", f"{site.front}:51820"])
-
-    def wg(self, side, command, *words, **options):
-        return run(*self.site.net.inside(side), "wg", command, self.devices[side], *words,
-                   **options).stdout
-
-    def start(self, side, other, own=(), of_peer=()):
-        device = self.devices[side] = f"wg{os.getpid()}n{next(serials)}"
-        process = self.site.spawn(side, "wireguard", "wireguard-go", "--foreground", device)
-        wait_until(Path(f"/run/wireguard/{device}.sock").exists, 20, "wireguard-go is ready")
-        self.wg(side, "set", "private-key", "/dev/stdin", *own,
-                "peer", run("wg", "pubkey", stdin=self.keys[other]).stdout.strip(),
-                "allowed-ips", TUNNEL[other], *of_peer, stdin=self.keys[side])
-        self.site.net.ip(side, f"addr add {TUNNEL[side]}/24 dev {device}")
-        self.site.net.ip(side, f"link set {device} up")
-        return process
-
-    def endpoint(self):
-        """The client's address and port, as the gateway sees them."""
-        return self.wg(BACKEND, "show", "endpoints").split()[1]
 
 
 def transfer(sender, receiver):
