@@ -73,6 +73,13 @@ bench-range: ## compare new connections to 50,000 ports with those to one (BENCH
 	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/few_ports $(O)/tests/e2e/any_port
 	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_range.py $(BENCH_OPTIONS)
 
+.PHONY: bench-heir
+bench-heir: ## compare new connections with and without passing and an heir (BENCH_ROUNDS)
+	@scripts/install-deps --bench
+	+@$(MAKE) --no-print-directory O=$(O) all $(SHAPES_TOOLS)
+	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_heir.py --rounds $(BENCH_ROUNDS) \
+		$(BENCH_ARGS)
+
 .PHONY: bench-docs
 bench-docs: ## measure the figures of docs/benchmarks.md and the README, and write them there
 	@scripts/install-deps --bench
