@@ -122,6 +122,7 @@ void lb_worker_take_grafts(struct lb_worker *w)
 		lb_nat_shard_start(w->nat, w->env.flow_table);
 	if (w->env.flow_table)
 		lb_flow_table_take_back(w->env.flow_table);
+	lb_nat_shard_serve(w->nat);
 }
 
 void lb_worker_inherit_grafts(struct lb_worker *w)
@@ -206,6 +207,11 @@ int lb_worker_new(struct lb_worker **ret, const struct lb_worker_opts *opts)
 int lb_worker_listen(struct lb_worker *w, struct lb_listener **pl)
 {
 	return lb_listener_start(pl, &w->env, &w->listeners);
+}
+
+void lb_worker_serve(struct lb_worker *w)
+{
+	lb_nat_shard_serve(w->nat);
 }
 
 void lb_worker_set_log(struct lb_worker *w, enum lb_log_format log_format,

@@ -42,6 +42,11 @@ int lb_worker_new(struct lb_worker **ret, const struct lb_worker_opts *opts);
  * becomes NULL. Call this in the worker's thread, or before that runs. Returns 0 or -errno.
  */
 int lb_worker_listen(struct lb_worker *w, struct lb_listener **pl);
+/*
+ * Begins the work that needs listeners. Call this once, when the worker has got its first ones: in
+ * its thread, or before that runs.
+ */
+void lb_worker_serve(struct lb_worker *w);
 /* Replaces these members of lb_worker_opts. Call this in the worker's thread. */
 void lb_worker_set_log(struct lb_worker *w, enum lb_log_format log_format,
 		       void (*log_line)(void *arg, uint32_t worker, const char *line, size_t len),

@@ -100,6 +100,7 @@ static int daemon_start(void **state)
 	opts.source = lb_nat_shard_source(daemon_.shard);
 	assert_int_equal(lb_flow_table_new(&daemon_.table, &opts), 0);
 	lb_nat_shard_start(daemon_.shard, daemon_.table);
+	lb_nat_shard_serve(daemon_.shard);
 	return 0;
 }
 

@@ -373,13 +373,19 @@ int lb_listen_open(struct lb_pending_listeners *p, struct lb_listen_fds *handed,
 	return listen_open_all(l, &udp) ?: lb_ranges_serve(&p->s->ranges, p->s->config, &tcp, &udp);
 }
 
+static void listen_start_first(struct lb_worker *w, uint32_t index, void *arg)
+{
+	listen_start(w, index, arg);
+	lb_worker_serve(w);
+}
+
 int lb_listen_accept(struct lb_pending_listeners *p, bool running)
 {
 	if (running)
-		lb_workers_do(p->s->workers, p->s->workers_count, listen_start, p);
+		lb_workers_do(p->s->workers, p->s->workers_count, listen_start_first, p);
 	else
 		for (uint32_t i = 0; i < p->s->workers_count; i++)
-			listen_start(p->s->workers[i], i, p);
+			listen_start_first(p->s->workers[i], i, p);
 	for (size_t i = 0; i < p->count; i++)
 		if (p->all[i].listener || p->all[i].udp)
 			return -ENOMEM;

@@ -40,6 +40,16 @@ def take_over(d, config=None):
     return new
 
 
+def wait_last_step(new):
+    """Waits until the threads of <new> run. It then needs only the consent of the old daemon."""
+    def runs():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # a thread has just ended
+            return any(name.read_text() == "admin\n"
+                       for name in Path(f"/proc/{new.pid}/task").glob("*/comm"))
+        return False
+    wait_until(runs, 20, "it has come to the last step")
+
+
 def wait_ended(d, seconds=10, cut=0):
     """Waits until <d> has drained and ended. It must have cut exactly <cut> flows."""
     d.wait_stopped(seconds, cut)

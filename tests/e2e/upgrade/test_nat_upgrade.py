@@ -16,11 +16,12 @@ import pytest
 
 from lbtest import lane as lanes, takeover
 from lbtest.daemon import NO_LEASE
-from lbtest.nat import LISTEN, TO, addr, ask, echo, echoes, names, nat_rule, talk
+from lbtest.nat import BACK, LISTEN, TO, addr, ask, echo, echoes, names, nat_rule, talk
 from lbtest.nat import serve, start, successor  # fixtures
 from lbtest.net import CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 from lbtest.routing import added
+from lbtest.settling import wait_asleep
 
 PORTS = {"port_min": 20000, "port_max": 20999}
 
@@ -192,6 +193,33 @@ def test_a_handshake_that_outlasts_an_upgrade_is_logged_as_such(net, start, serv
         client.sendall(b"?")
         assert client.recv(100)
     assert new.wait_flows(1)[0]["why"] == "changing"
+
+
+@pytest.mark.parametrize("fails", [False, True], ids=["succeeds", "fails"])
+def test_a_client_outlives_a_backend_that_stops_during_an_upgrade(net, start, serve, successor,
+                                                                  fails):
+    """
+    The backend resets the client's first packet while the workers of the new daemon run, but have
+    no listeners yet. The daemon that serves afterwards finds the client another backend.
+    """
+    stopping = serve(0)
+    serve(1)
+    old = start(nat_rule([addr(0), addr(1)], balance="first"))
+    with net.nft(CLIENT, "chain c { type filter hook output priority 0; tcp flags == ack drop; }"):
+        client = net.connect(*TO, seconds=10 * PATIENCE)
+        new = successor(old).spawn()
+        wait_until(lambda: "sockmap" in new.log, 60, "the path is closed", every=0.001)
+        old.process.signal(signal.SIGSTOP)
+        takeover.wait_last_step(new)
+        stopping.close()
+    with client:
+        client.sendall(b"?")
+        wait_asleep(new.pid)
+        if fails:
+            new.crash()
+        old.process.signal(signal.SIGCONT)
+        assert client.recv(100) == b"%d" % (BACK + 1)
+    assert [(f["backend"], f["reason"]) for f in old.wait_flows(1)] == [(addr(1), "done")]
 
 
 def test_a_connection_that_the_old_daemon_hands_over_has_a_reason(net, start, serve, successor):

@@ -503,7 +503,7 @@ def test_killing_the_new_daemon_before_its_report_is_read_changes_nothing(served
     new = successor(served).spawn()
     wait_until(lambda: "sockmap is in service" in new.log, 60, "it stands still", every=0.001)
     served.process.signal(signal.SIGSTOP)
-    wait_until(lambda: "admin" in threads(new), 20, "it has come to the last step")
+    takeover.wait_last_step(new)
     threading.Event().wait(0.3)
     new.crash()
     served.process.signal(signal.SIGCONT)
@@ -638,10 +638,6 @@ def test_a_flow_that_still_connects_on_nat_keeps_its_slot(net, daemon, echo):
         with second:
             assert d.ctl("status")["rules"][0]["queued"] == 1
             assert d.metric("l4lb_backend_active_connections") == 1
-
-
-def threads(d):
-    return {(t / "comm").read_text().strip() for t in Path(f"/proc/{d.pid}/task").iterdir()}
 
 
 BAD = {

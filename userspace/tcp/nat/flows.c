@@ -78,7 +78,7 @@ bool lb_nat_shard_count_ended(struct lb_flow_source *source, uint32_t *slices)
 {
 	struct lb_nat_shard *s = lb_container_of(source, struct lb_nat_shard, source);
 
-	if (!s->table)
+	if (!s->reads)
 		return false;
 	if (!*slices && nat_is_first(s))
 		nat_count_failures(s);
@@ -299,7 +299,6 @@ void lb_nat_shard_start(struct lb_nat_shard *s, struct lb_flow_table *table)
 {
 	struct lb_nat_flows *f = s->flows;
 
-	lb_nat_ring_start(s);
 	s->table = table;
 	/* The free entries are known now, and the first clients may come before the first look. */
 	if (nat_count_running(f, 1) == s->shard.count)
@@ -309,6 +308,12 @@ void lb_nat_shard_start(struct lb_nat_shard *s, struct lb_flow_table *table)
 	if (nat_is_first(s))
 		f->lost = lb_nat_count(f->nat, LB_NAT_COUNT_LOST);
 	lb_timer_start(s->account->loop, &s->look, 0);
+}
+
+void lb_nat_shard_serve(struct lb_nat_shard *s)
+{
+	if (s && s->table)
+		lb_nat_ring_start(s);
 }
 
 void lb_nat_shard_stop(struct lb_nat_shard *s)

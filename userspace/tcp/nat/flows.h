@@ -61,6 +61,11 @@ void lb_nat_shard_start(struct lb_nat_shard *s, struct lb_flow_table *table);
 /* Returns <s> as the source of a flow table's flows; NULL for NULL. */
 struct lb_flow_source *lb_nat_shard_source(struct lb_nat_shard *s);
 /*
+ * Begins to read what the program reports. Call this after each start, once the worker has its
+ * listeners: a RESCUE needs them. So a takeover that fails leaves all reports to the other daemon.
+ */
+void lb_nat_shard_serve(struct lb_nat_shard *s);
+/*
  * Leaves the path alone. When all shards have, another daemon can have it. Harmless when it has
  * stopped. Call lb_nat_shard_read() before if this daemon has served.
  */

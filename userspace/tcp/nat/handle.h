@@ -37,6 +37,7 @@ struct lb_nat_shard {
 	/* source.c */
 	uint32_t prompts; /* since <second_ns> */
 	/* ring.c */
+	bool reads; /* between lb_nat_ring_start() and lb_nat_ring_stop() */
 	struct lb_rota_seat seat;
 	struct lb_timer poll;
 	struct lb_task rest; /* reads what a slice has left in the ring */

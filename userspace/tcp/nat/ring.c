@@ -244,7 +244,7 @@ static void ring_on_poll(struct lb_timer *t)
 
 void lb_nat_ring_look(struct lb_nat_shard *s)
 {
-	if (!lb_rota_has_turn(&s->seat))
+	if (!s->reads || !lb_rota_has_turn(&s->seat))
 		return;
 	ring_follow_conntrack(s->flows);
 	ring_begin_reading(s);
@@ -265,6 +265,7 @@ void lb_nat_ring_init(struct lb_nat_shard *s)
 
 void lb_nat_ring_start(struct lb_nat_shard *s)
 {
+	s->reads = true;
 	lb_rota_join(&s->seat, lb_nat_ring_fd(s->flows->nat));
 	if (!lb_rota_has_turn(&s->seat))
 		return;
@@ -274,6 +275,7 @@ void lb_nat_ring_start(struct lb_nat_shard *s)
 
 void lb_nat_ring_stop(struct lb_nat_shard *s)
 {
+	s->reads = false;
 	lb_closed_clients_stop(&s->closed);
 	lb_timer_stop(s->account->loop, &s->poll);
 	lb_loop_again_cancel(s->account->loop, &s->rest);

@@ -41,6 +41,7 @@ static struct lb_nat_backend *begin(void)
 	fx.source = lb_nat_shard_source(shard);
 	start();
 	lb_nat_shard_start(shard, fx.flows);
+	lb_nat_shard_serve(shard);
 	return &nat.backends[index];
 }
 
@@ -542,6 +543,21 @@ static void a_client_that_cannot_be_rescued_is_prompted_for_its_reset(void **sta
 	assert_int_equal(fx.probes[LB_LEG_CLIENT], 1);
 }
 
+static void reports_stay_in_the_ring_until_the_worker_has_listeners(void **state)
+{
+	fx.conntrack_used = true;
+	begin();
+	lb_nat_shard_stop(shard);
+	lb_nat_shard_start(shard, fx.flows);
+	nat.notices[nat.notices_count++] = (struct lb_nat_notice){.kind = LB_NAT_NOTICE_CLOSED};
+	advance(1000);
+	lb_nat_shard_read(shard);
+	assert_int_equal(fx.forgotten, 0);
+	lb_nat_shard_serve(shard);
+	advance(1000);
+	assert_int_equal(fx.forgotten, 1);
+}
+
 static void an_end_after_a_pause_wakes_the_daemon_and_further_ones_are_polled(void **state)
 {
 	fx.conntrack_used = true;
@@ -907,6 +923,7 @@ int main(void)
 		TEST(a_flow_of_a_rule_that_is_gone_gets_no_reminder),
 		TEST(a_client_in_the_queue_gets_the_slot_of_a_flow_that_has_ended),
 		TEST(a_client_that_cannot_be_rescued_is_prompted_for_its_reset),
+		TEST(reports_stay_in_the_ring_until_the_worker_has_listeners),
 		TEST(an_end_after_a_pause_wakes_the_daemon_and_further_ones_are_polled),
 		TEST(the_next_connection_from_the_same_port_keeps_an_entry),
 		TEST(a_repair_leaves_no_entry_of_a_connection_that_is_over),
