@@ -34,6 +34,7 @@
 #include "daemon/share.h"
 #include "daemon/stop.h"
 #include "failover/backends.h"
+#include "failover/drain.h"
 #include "kernel/caps.h"
 #include "kernel/xdp/hook.h"
 #include "service/access_log.h"
@@ -602,6 +603,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	lb_backends_begin_checks(s->backends);
 	lb_parts_serve(s);
 	lb_changes_restore(s);
+	lb_drains_start(lb_backends_drains(s->backends));
 	/* After a takeover the other daemon accepts no clients any more: nothing may fail now. */
 	lb_admin_start(s->admin);
 	err = lb_cluster_start(s->cluster);

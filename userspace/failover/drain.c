@@ -66,6 +66,7 @@ struct lb_drains {
 	struct lb_flow_visit visit;
 	bool visited; /* atomic: the visit has ended */
 	bool all;     /* atomic: lb_drains_all() has been called */
+	bool started; /* lb_drains_start() has been called */
 	struct ruleless ruleless;
 };
 
@@ -289,7 +290,7 @@ static void drain_move_sticky_clients(const struct lb_drains *d, struct lb_drain
 	uint64_t now = lb_clock_ms();
 	struct lb_select *held = NULL;
 
-	if (!t || drain->until_ms > now || drain->backend->out & LB_BACKEND_LEFT)
+	if (!t || !d->started || drain->until_ms > now || drain->backend->out & LB_BACKEND_LEFT)
 		return;
 	if (lb_sticky_joins_all(&drain->rule->config->sticky) && drain_has_sticky_clients(drain))
 		held = lb_select_hold(drain->rule->select);
@@ -365,6 +366,8 @@ static void drain_on_visited(void *arg)
 
 static void drain_visit_flows(struct lb_drains *d)
 {
+	if (!d->started)
+		return;
 	lb_list_for_each (node, &d->drains) {
 		struct lb_drain *drain = lb_container_of(node, struct lb_drain, node);
 
@@ -488,11 +491,12 @@ int lb_drain_begin(struct lb_drains *d, const struct lb_rule *rule, struct lb_ba
 	uint64_t now = lb_clock_ms();
 	uint64_t until = ms < LB_DRAIN_OPEN - now ? now + ms : ms;
 	int err = drain ? 0 : drain_add(d, rule, b, &drain);
-	struct lb_select *held;
+	struct lb_select *held = NULL;
 
 	if (err)
 		return err;
-	held = ms || !lb_backend_active(b) ? NULL : lb_standby_hold_for_leave(rule, b);
+	if (d->started && !ms && lb_backend_active(b))
+		held = lb_standby_hold_for_leave(rule, b);
 	lb_select_mark_only(rule->select, b, LB_BACKEND_DRAINS, true);
 	lb_rebalance_now(rule);
 	/* Count the flows after the mark: from here on there are no new ones. */
@@ -683,6 +687,20 @@ int lb_drains_new(struct lb_drains **ret, const struct lb_drains_opts *opts)
 	lb_timer_init(&d->look, drain_on_look);
 	*ret = d;
 	return 0;
+}
+
+static void drain_start(void *arg)
+{
+	struct lb_drains *d = arg;
+
+	d->started = true;
+	if (d->look.armed || !lb_list_empty(&d->drains))
+		drain_visit_now(d);
+}
+
+void lb_drains_start(struct lb_drains *d)
+{
+	lb_loop_call(d->opts.loop, drain_start, d);
 }
 
 void lb_drains_stop(struct lb_drains *d)

@@ -32,6 +32,11 @@ struct lb_drains_opts {
 /* 0 or -errno. Any thread. */
 int lb_drains_new(struct lb_drains **ret, const struct lb_drains_opts *opts);
 /*
+ * Until this call, drains end no flow and move no sticky client. A starting daemon first has to
+ * learn which drains lbctl has undone or given more time, and it may still fail. Main thread.
+ */
+void lb_drains_start(struct lb_drains *d);
+/*
  * Call this when the watching thread has ended and the workers still run. Waits until the workers
  * have ended their visits of flows.
  */

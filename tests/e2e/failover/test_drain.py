@@ -14,9 +14,11 @@ from lbtest import lane as lanes, peer
 from lbtest.daemon import rule
 from lbtest.download import BYTES, paths
 from lbtest.lane import CARRIERS, GRAFT
+from lbtest.nat import successor  # a fixture
 from lbtest.net import BACKEND, CLIENT
 from lbtest.process import PATIENCE, wait_until
 from lbtest.reloading import reload
+from lbtest.settling import wait_asleep
 from lbtest.talk import Talk, assert_receives
 from lbtest.tls_rule import ca, pair  # pylint: disable=unused-import
 
@@ -488,6 +490,28 @@ def test_a_disabled_backend_keeps_its_flows(net, folder, sites):
             assert count_connections(net, folder, [s.port], 5, s.listen) == [5]
             s.ctl("enable", code=1)
             talk.exchange(1000)
+
+
+@pytest.mark.whole
+@pytest.mark.parametrize("event", ["upgrade", "crash"])
+def test_the_next_daemon_closes_no_idle_flow_that_lbctl_has_spared(net, daemon, successor, event):
+    """lbctl has drained one backend without a deadline, and undone the drain of another."""
+    d = daemon(config(GRAFT, [FIRST, {"addr": SECOND, "drain": True}])).start()
+    lanes.skip_without(GRAFT, d)
+    with flow(net, d, GRAFT) as waits:
+        d.ctl("drain", "r", FIRST, "--deadline", "never")
+        d.ctl("undrain", "r", SECOND)
+        with flow(net, d, GRAFT, PORTS[1]) as undrained:
+            answer(waits)
+            answer(undrained)
+            time.sleep(IDLE)
+            if event == "crash":
+                d.crash()
+            d = (successor(d) if event == "upgrade" else d).start()
+            wait_asleep(d.pid)
+            assert not d.flows()
+            waits.exchange(1000)
+            undrained.exchange(1000)
 
 
 def test_drain_and_disable_are_independent(start):
