@@ -53,12 +53,11 @@ static void source_count_in(struct lb_nat_shard *s, uint32_t entry, uint32_t bac
 }
 
 /*
- * Claims the flow. False: the program has it, because it is just ending. lb/nat.h says why the
- * steps have this order.
+ * Claims the flow, whose bit LB_NAT_HELD was <held>. False: the program has it, because it is just
+ * ending, or has begun to wait for a rescue. lb/nat.h says why the steps have this order.
  */
-static bool source_claim(struct lb_graft *g, struct lb_nat_side *side)
+static bool source_claim(struct lb_graft *g, struct lb_nat_side *side, uint32_t held)
 {
-	uint32_t held = __atomic_load_n(&side->live, __ATOMIC_ACQUIRE) & LB_NAT_HELD;
 	uint32_t live = LB_NAT_SLOT | LB_NAT_RECORD | held;
 
 	__atomic_store_n(&g->owner, LB_GRAFT_KEPT, __ATOMIC_SEQ_CST);
@@ -127,6 +126,7 @@ static bool source_give_flow(struct lb_nat_shard *s, uint32_t entry, uint64_t ag
 	struct lb_graft *g;
 	struct lb_nat_side *side;
 	uint64_t accept_ns;
+	uint32_t held;
 
 	if (!s->table)
 		return false;
@@ -135,12 +135,13 @@ static bool source_give_flow(struct lb_nat_shard *s, uint32_t entry, uint64_t ag
 		return false;
 	side = lb_nat_side(s->flows->nat, entry);
 	accept_ns = g->accept_ns;
+	held = __atomic_load_n(&side->live, __ATOMIC_ACQUIRE) & LB_NAT_HELD;
 	if ((age_ns && nat_now_ns(s) < accept_ns + age_ns) || !source_has_flow(g, side) ||
 	    lb_nat_awaits_rescue(g, side, nat_now_ns(s)))
 		return false;
 	/* The limits must not miss the flow for a moment, so they count it twice for one. */
 	source_count_in(s, entry, side->backend);
-	if (!source_claim(g, side)) {
+	if (!source_claim(g, side, held)) {
 		lb_flow_table_leave(s->table, entry);
 		return false;
 	}
