@@ -143,6 +143,7 @@ def outlive_the_listener(s, side, returns, upgrades=False, late=False):
     B closes its listener while the client's ACK is under way. <late>: the next daemon is held up,
     often before it is ready, until the client has repeated its bytes.
     """
+    wait_asleep(s.pid)  # the client before this one has left the limits
     chain(s, CLIENT, "output", "tcp flags == ack drop")
     client = s.connect(asks=False)
     if upgrades:
@@ -199,7 +200,6 @@ def a_backend_restarts_in_the_handshake_of_a_client_with_one_token(s):
     s.reload(rate_limit={"connections_per_second": 1})
     s.settle()
     s.close(s.connect(source=CLIENT_ADDR[4]))  # for a new lease
-    wait_asleep(s.pid)
     outlive_the_listener(s, BACKEND, returns=True)
 
 
