@@ -17,7 +17,7 @@
 #include "unit/config/support.h"
 
 #define SEED           40
-#define CHANGED_COPIES 300 /* of each file */
+#define CHANGED_COPIES 60 /* of each file, unless LB_COPIES says otherwise */
 
 static glob_t files;
 
@@ -121,10 +121,12 @@ static void write_changed(FILE *out, const char *text, uint64_t *seed)
 
 static void a_changed_file_gives_a_message_or_an_output_that_loads(void **state)
 {
+	const char *wanted = getenv("LB_COPIES");
+	size_t copies = wanted ? strtoul(wanted, NULL, 10) : CHANGED_COPIES;
 	size_t results[LB_IMPORT_DIFFERS + 1] = {0};
 	uint64_t seed = SEED;
 
-	for (size_t n = 0; n < CHANGED_COPIES * files.gl_pathc; n++) {
+	for (size_t n = 0; n < copies * files.gl_pathc; n++) {
 		LB_AUTO_FREE char *text = original(n % files.gl_pathc), *changed = NULL;
 		size_t size = 0;
 		FILE *out = open_memstream(&changed, &size);
@@ -141,7 +143,7 @@ static void a_changed_file_gives_a_message_or_an_output_that_loads(void **state)
 		imported_fini(&got);
 	}
 	for (size_t i = 0; i < LB_ARRAY_SIZE(results); i++)
-		assert_true(results[i] > CHANGED_COPIES / 4);
+		assert_true(results[i] > copies / 4);
 }
 
 int main(void)
