@@ -8,7 +8,7 @@
 
 #include <jansson.h>
 
-#include "tools/lbctl/ask.h"
+#include "tools/common/ask.h"
 
 /*
  * Sends <ask> to the old daemons beside the socket <path>, if <command> shows or ends flows.

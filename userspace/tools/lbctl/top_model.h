@@ -17,7 +17,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "tools/lbctl/ask.h"
+#include "tools/common/ask.h"
 
 enum lb_top_view {
 	LB_TOP_RULES,

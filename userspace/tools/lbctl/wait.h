@@ -9,7 +9,7 @@
 #include <jansson.h>
 #include <stdint.h>
 
-#include "tools/lbctl/ask.h"
+#include "tools/common/ask.h"
 
 struct lb_wait {
 	const char *path;       /* of the admin socket */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* The daemon's parser reads the same words from a request that lbctl has put into it. */
-#include "tools/lbctl/ask.h"
+#include "tools/common/ask.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* Sends one request to a daemon's admin socket and reads the reply. */
-#ifndef LB_TOOLS_LBCTL_ASK_H
-#define LB_TOOLS_LBCTL_ASK_H
+#ifndef LB_TOOLS_ASK_H
+#define LB_TOOLS_ASK_H
 
 #include <stdbool.h>
 #include <stddef.h>

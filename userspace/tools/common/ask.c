@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* See ask.h. */
-#include "tools/lbctl/ask.h"
+#include "tools/common/ask.h"
 
 #include <errno.h>
 #include <stdlib.h>
