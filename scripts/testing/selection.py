@@ -16,6 +16,8 @@ from .children import ROOT
 
 CORE = ROOT / "tests/core.txt"
 GROUP_SECONDS = 40
+# All tests of such a folder share a server that is slow to start, so they form one group.
+WHOLE_FOLDERS = ("kube",)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -64,6 +66,8 @@ def sharing(item: pytest.Item) -> str:
     Returns a name for the tests that share fixtures with <item>: those of its file. Tests on lanes
     share only the daemon of their carrier (forwarding path).
     """
+    if item.path.parent.name in WHOLE_FOLDERS:
+        return item.path.parent.name
     values = getattr(getattr(item, "callspec", None), "params", {})
     carrier = values.get("carrier") if "lane_of" in getattr(item, "fixturenames", ()) else None
     return f"{item.path.stem}-{carrier}" if carrier else item.path.stem
@@ -79,10 +83,12 @@ def groups_of(items: list[pytest.Item]) -> list[list[pytest.Item]]:
     for item in items:
         alike[sharing(item)].append(item)
     groups = []
-    for tests in alike.values():
+    for name, tests in alike.items():
         size = max(1, int(GROUP_SECONDS / costs.of_test(known, tests[0].nodeid)))
+        if name in WHOLE_FOLDERS:
+            size = len(tests)
         groups += [tests[first:first + size] for first in range(0, len(tests), size)]
-    return sorted(groups, key=lambda group: -len(group) * costs.of_test(known, group[0].nodeid))
+    return sorted(groups, key=lambda group: -sum(costs.of_test(known, t.nodeid) for t in group))
 
 
 def part_of(items: list[pytest.Item], part: str) -> set[pytest.Item]:
