@@ -115,6 +115,7 @@ int lb_cipher_keys_parse(const char *text, size_t len, struct lb_cipher_keys *re
 
 static int keys_out_of_reach(int fd, char *why, size_t size)
 {
+	mode_t forbidden = S_IRWXG | S_IRWXO;
 	struct stat st;
 
 	if (fstat(fd, &st))
@@ -123,7 +124,10 @@ static int keys_out_of_reach(int fd, char *why, size_t size)
 		return refuse(-EINVAL, why, size, "not a regular file");
 	if (st.st_uid != geteuid() && st.st_uid != 0)
 		return refuse(-EPERM, why, size, "belongs to user %u", (unsigned int)st.st_uid);
-	if (st.st_mode & (S_IRWXG | S_IRWXO))
+	/* Root may give the keys to the daemon's group. Root's group is not the daemon's own. */
+	if (st.st_uid == 0 && st.st_gid == getegid() && st.st_gid != 0)
+		forbidden &= ~(mode_t)S_IRGRP;
+	if (st.st_mode & forbidden)
 		return refuse(-EPERM, why, size, "mode %04o lets others at the keys (chmod 600)",
 			      (unsigned int)st.st_mode & 07777);
 	return 0;

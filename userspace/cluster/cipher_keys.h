@@ -29,8 +29,8 @@ struct lb_cipher_keys {
 /*
  * Reads the key file. Returns 0, or -errno with *ret unchanged and the reason in <why>: one line,
  * without the path. -EPERM: the file belongs to neither this user nor root, or other users have
- * access to it. -EINVAL: it is not a regular file, a line is not a key, a key is there twice, or
- * there is no key.
+ * access to it; our primary group may read a file of root. -EINVAL: it is not a regular file, a
+ * line is not a key, a key is there twice, or there is no key.
  */
 int lb_cipher_keys_read(const char *path, struct lb_cipher_keys *ret, char *why, size_t size);
 /* Reads keys from <text> as lb_cipher_keys_read() does from a file. */
