@@ -4,6 +4,7 @@
 
 #include <string.h>
 
+#include "admin/commands.h"
 #include "base/cleanup.h"
 #include "failover/backends.h"
 #include "failover/drain.h"
@@ -99,4 +100,14 @@ void lb_admin_change_backends(struct lb_admin_job *job, void (*there)(struct lb_
 		lb_admin_ask_backends(job, there, change_on_back);
 	else
 		lb_admin_job_refuse(job, "out of memory");
+}
+
+void lb_admin_job_put_off(struct lb_admin_job *job)
+{
+	if (lb_service_successor(job->opts->service))
+		lb_admin_job_refuse(job, LB_ADMIN_HAS_LEFT);
+	else if (lb_service_is_draining(job->opts->service))
+		lb_admin_job_refuse(job, LB_ADMIN_GOES_DOWN);
+	else
+		lb_admin_job_refuse(job, LB_ADMIN_IS_BUSY);
 }

@@ -27,4 +27,7 @@ bool lb_admin_warn(json_t *head, const char *text);
 /* The deadline of the request, as lb_drain_begin() takes it. Any thread. */
 uint64_t lb_admin_deadline_of(const struct lb_admin_job *job);
 
+/* Refuses a change that has not begun, with the error that tells the client to ask again. */
+void lb_admin_job_put_off(struct lb_admin_job *job);
+
 #endif

@@ -48,16 +48,6 @@ static bool edit_is_late(const struct lb_admin_job *job)
 	       lb_loop_now_ms(job->loop) - job->begin_ms > MOST_MS;
 }
 
-static void edit_refuse_late(struct lb_admin_job *job)
-{
-	if (lb_service_successor(job->opts->service))
-		lb_admin_job_refuse(job, LB_ADMIN_HAS_LEFT);
-	else if (lb_service_is_draining(job->opts->service))
-		lb_admin_job_refuse(job, LB_ADMIN_GOES_DOWN);
-	else
-		lb_admin_job_refuse(job, LB_ADMIN_IS_BUSY);
-}
-
 /*
  * Returns the part of an error that is about the backend: "lb.yaml:3:5: rules[0].backends[2].addr:
  * text" has a location that the user has not written.
@@ -82,7 +72,7 @@ static void edit_on_look(struct lb_admin_job *job)
 	if (err == -EINPROGRESS) {
 		lb_admin_job_wait(job, LOOK_MS, edit_on_look);
 	} else if (err == -ECANCELED) {
-		edit_refuse_late(job);
+		lb_admin_job_put_off(job);
 	} else if (err) {
 		(void)snprintf(text, sizeof(text), "%s%s; %s",
 			       lacks_port ? "the address has no port: " : "",
@@ -102,7 +92,7 @@ static void edit_plan(struct lb_admin_job *job)
 	const char *why = "out of memory";
 
 	if (edit_is_late(job)) {
-		edit_refuse_late(job);
+		lb_admin_job_put_off(job);
 		return;
 	}
 	if (!lb_edit_queue_is_free(lb_service_edit_queue(s))) {

@@ -69,6 +69,7 @@ static void reload_on_look(struct lb_admin_job *job)
 	const struct lb_reload_wait *w = job->work;
 	struct lb_reload_report now = lb_service_reloads(job->opts->service);
 	uint64_t ended = now.applied + now.refused;
+	bool late = lb_loop_now_ms(job->loop) - job->begin_ms > MOST_MS;
 
 	if (!job->client)
 		lb_admin_job_end(job);
@@ -76,9 +77,9 @@ static void reload_on_look(struct lb_admin_job *job)
 		reload_answer(job, true, now.generation, w->findings ?: "");
 	else if (ended >= w->number)
 		reload_refuse_reload(job, now.why, w->findings ?: "");
-	else if (lb_service_is_draining(job->opts->service))
-		lb_admin_job_refuse(job, LB_ADMIN_GOES_DOWN);
-	else if (lb_loop_now_ms(job->loop) - job->begin_ms > MOST_MS)
+	else if (lb_service_is_draining(job->opts->service) || (late && now.begun < w->number))
+		lb_admin_job_put_off(job);
+	else if (late)
 		lb_admin_job_refuse(job, "the reload is still running: see the daemon's log");
 	else
 		lb_admin_job_wait(job, LOOK_MS, reload_on_look);
@@ -133,7 +134,7 @@ void lb_admin_answer_reload(struct lb_admin_job *job)
 	if (job->request.dry_run)
 		reload_answer_dry_run(job);
 	else if (lb_service_is_draining(job->opts->service))
-		lb_admin_job_refuse(job, LB_ADMIN_GOES_DOWN);
+		lb_admin_job_put_off(job);
 	else
 		reload_ask_main(job);
 }

@@ -86,6 +86,18 @@ int lb_config_inputs_copy_stamps(struct lb_config_inputs *to, const struct lb_co
 	return err;
 }
 
+bool lb_config_inputs_are_stale(const struct lb_config_inputs *inputs)
+{
+	for (size_t i = 0; i < inputs->count; i++) {
+		const struct lb_config_stamp now = lb_config_stamp_of(inputs->all[i].path);
+
+		if ((S_ISREG(now.mode) || S_ISDIR(now.mode)) &&
+		    !lb_config_stamp_is_same(&now, &inputs->all[i].stamp))
+			return true;
+	}
+	return false;
+}
+
 void lb_config_inputs_fini(struct lb_config_inputs *inputs)
 {
 	for (size_t i = 0; i < inputs->count; i++) {

@@ -55,6 +55,8 @@ int lb_config_inputs_keep(struct lb_config_inputs *inputs, const char *text, siz
 int lb_config_inputs_copy_one(struct lb_config_inputs *inputs, const struct lb_config_input *from);
 /* Appends all paths of <from> with their stamps, but without their texts. 0 or -ENOMEM. */
 int lb_config_inputs_copy_stamps(struct lb_config_inputs *to, const struct lb_config_inputs *from);
+/* Whether a regular file or a folder of <inputs> has changed since its stamp was taken. */
+bool lb_config_inputs_are_stale(const struct lb_config_inputs *inputs);
 void lb_config_inputs_fini(struct lb_config_inputs *inputs);
 
 /* The state in which a load has found its files, whether it has succeeded or not. */

@@ -56,6 +56,7 @@ static void run_reload(struct lb_run *r)
 {
 	LB_AUTO(lb_config_trace_fini) struct lb_config_trace trace = {0};
 
+	r->reload_waits = false;
 	lb_file_watch_reset(r->watch);
 	/*
 	 * If another daemon is taking over just now, it was offered the listeners of the rules
@@ -74,12 +75,25 @@ static void run_reload(struct lb_run *r)
 	r->ticking = true;
 }
 
-/* Returns the next pending signal; 0: there is none. */
-static int run_next_signal(const struct lb_run *r)
+/*
+ * Returns the next pending signal; 0: there is none. The SIGHUP of our own admin socket is only
+ * noted: a program that reloads all the time would otherwise cancel every takeover.
+ */
+static int run_next_signal(struct lb_run *r)
 {
 	struct signalfd_siginfo info;
 
-	return read(r->signals_fd, &info, sizeof(info)) == sizeof(info) ? (int)info.ssi_signo : 0;
+	if (read(r->signals_fd, &info, sizeof(info)) != sizeof(info))
+		return 0;
+	if (info.ssi_signo != SIGHUP || (pid_t)info.ssi_pid != getpid())
+		return (int)info.ssi_signo;
+	r->reload_waits = true;
+	return 0;
+}
+
+static bool run_is_reload_due(const struct lb_run *r)
+{
+	return r->reload_waits && lb_takeover_offer_timeout(r->offer) < 0;
 }
 
 static int run_min_timeout(int a_ms, int b_ms)
@@ -96,6 +110,8 @@ static int run_timeout(const struct lb_run *r, int due_ms)
 	int ms = run_min_timeout(due_ms, lb_takeover_offer_timeout(r->offer));
 	uint64_t now = lb_clock_ms();
 
+	if (run_is_reload_due(r))
+		return 0;
 	ms = run_min_timeout(ms, r->look_ms > now ? (int)(r->look_ms - now) : 0);
 	if (r->end_ms)
 		ms = run_min_timeout(ms, r->end_ms > now ? (int)(r->end_ms - now) : 0);
@@ -186,7 +202,7 @@ static void run_serve(struct lb_run *r)
 			return;
 		if (r->stands_in && run_is_abandoned(r))
 			return;
-		if (sig == SIGHUP)
+		if (sig == SIGHUP || run_is_reload_due(r))
 			run_reload(r);
 		if (sig == SIGUSR1)
 			lb_run_reopen_log(r->service);
@@ -229,11 +245,24 @@ int lb_run_open(struct lb_run *r, const struct lb_config *config)
 	return err;
 }
 
+/* The previous daemon may have reloaded files after this one had read them. */
+static void run_catch_up(struct lb_run *r)
+{
+	const struct lb_config *config = r->service->config;
+
+	r->reload_waits = r->before && !r->watch &&
+			  (lb_config_inputs_are_stale(&config->inputs) ||
+			   lb_config_inputs_are_stale(&config->named));
+	if (r->reload_waits)
+		lb_info("the configuration has changed during the takeover");
+}
+
 bool lb_run_serve(struct lb_run *r)
 {
 	if (lb_takeover_offer_open(&r->offer, r->service, r->instance,
 				   lb_takeover_socket(r->before)))
 		lb_warn("`lbctl upgrade` will not work: out of memory");
+	run_catch_up(r);
 	lb_run_note_before(r);
 	run_look_at_named_files(r, true);
 	lb_path_watch_tell(r->paths, r->service);

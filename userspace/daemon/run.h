@@ -41,6 +41,7 @@ struct lb_run {
 	uint64_t look_ms;            /* when to look at the files that the configuration names */
 	uint64_t end_ms;   /* when the drain begins; 0: no signal has stopped the daemon */
 	bool ticking;      /* removed rules still have flows: the main thread looks again soon */
+	bool reload_waits; /* a reload is due as soon as no takeover is under way */
 	int told;          /* the signal that has told the daemon to stop; 0: none has */
 	uint64_t met_ms;   /* when a stand-in last had the previous or the next daemon beside it */
 	bool starts_again; /* the successor has ended, and this process has to serve again */
