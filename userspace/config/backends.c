@@ -8,6 +8,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/cleanup.h"
+#include "base/name_index.h"
 #include "base/unix_addr.h"
 #include "config/check/check.h"
 #include "config/schema/schema.h"
@@ -118,11 +120,25 @@ static void backends_check_cluster_domain(const struct lb_rule_config *rule, siz
 			      "expected a domain such as cluster.local, found \"%.48s\"", domain);
 }
 
-/* Returns why lbctl could misread the name of entry <i>; NULL: it could not. */
-static const char *backends_fault_of_name(const struct lb_backend_config *items, size_t count,
-					  size_t i)
+/* Scopes in the index of one list. */
+static const char backends_hosts, backends_names;
+
+/* Makes an index with the hosts of a list, and room for its names. 0 or -ENOMEM. */
+static int backends_index_hosts(struct lb_name_index *index, const struct lb_backend_config *items,
+				size_t count)
 {
-	const char *name = items[i].name;
+	int err = lb_name_index_init(index, 2 * count);
+
+	for (size_t i = 0; i < count && !err; i++)
+		(void)lb_name_index_add(index, &backends_hosts, items[i].host, &items[i]);
+	return err;
+}
+
+/* Adds the name of <b> to <index>. Returns why lbctl could misread it; NULL: it could not. */
+static const char *backends_fault_of_name(struct lb_name_index *index,
+					  const struct lb_backend_config *b)
+{
+	const char *name = b->name;
 	struct lb_addr addr;
 
 	if (name[strspn(name, HOST_LETTERS "_")] || name[0] == '-')
@@ -130,21 +146,18 @@ static const char *backends_fault_of_name(const struct lb_backend_config *items,
 		       "\"-\"";
 	if (!lb_addr_parse_host(AF_INET, name, &addr))
 		return "is an address, not a name";
-	for (size_t j = 0; j < count; j++) {
-		if (j < i && backends_is_same_string(items[j].name, name) &&
-		    backends_compare(&items[j], &items[i]))
-			return "is the name of another backend of this rule";
-		if (!strcmp(items[j].host, name) && strcmp(items[i].host, name) != 0)
-			return "is the host of another backend of this rule";
-	}
+	if (backends_compare(lb_name_index_add(index, &backends_names, name, b), b))
+		return "is the name of another backend of this rule";
+	if (lb_name_index_find(index, &backends_hosts, name) && strcmp(b->host, name) != 0)
+		return "is the host of another backend of this rule";
 	return NULL;
 }
 
-static void backends_check_name(const struct lb_backend_config *items, size_t count, size_t i,
-				const struct lb_yaml_node *entry, const char *path,
+static void backends_check_name(struct lb_name_index *index, const struct lb_backend_config *items,
+				size_t i, const struct lb_yaml_node *entry, const char *path,
 				struct lb_config_notices *notices)
 {
-	const char *fault = items[i].name ? backends_fault_of_name(items, count, i) : NULL;
+	const char *fault = items[i].name ? backends_fault_of_name(index, &items[i]) : NULL;
 	const struct lb_yaml_node *at = lb_yaml_get(entry, "name");
 	char key[KEY_BYTES];
 
@@ -161,7 +174,12 @@ static void backends_check_list(const struct lb_backend_config *items, size_t co
 {
 	uint32_t weights[LB_BACKENDS_LISTED_MAX]; /* so far, at a backend's first entry */
 	uint16_t firsts[LB_BACKENDS_LISTED_MAX];
+	LB_AUTO(lb_name_index_fini) struct lb_name_index index = {0};
 
+	if (backends_index_hosts(&index, items, count)) {
+		notices->out_of_memory = true;
+		return;
+	}
 	backends_find_firsts(items, count, firsts);
 	for (size_t i = 0; i < count; i++) {
 		const struct lb_yaml_node *at = lb_yaml_at(nodes, i);
@@ -173,7 +191,7 @@ static void backends_check_list(const struct lb_backend_config *items, size_t co
 
 		weights[first] = weight;
 		backends_check_service(at, path, i, notices);
-		backends_check_name(items, count, i, at, path, notices);
+		backends_check_name(&index, items, i, at, path, notices);
 		if (first == i)
 			continue;
 		snprintf(key, sizeof(key), "%s[%zu]", path, i);
