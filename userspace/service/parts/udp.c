@@ -29,11 +29,12 @@ bool lb_service_has_udp_rules(const struct lb_config *config)
 	return false;
 }
 
+/* Only `acceleration` counts: after a rule with a PROXY header, a reload may add one without. */
 bool lb_service_udp_asks_for_graft(const struct lb_config *config)
 {
 	for (size_t i = 0; i < config->rules_count; i++)
 		if (lb_config_is_udp(&config->rules[i]) &&
-		    !lb_rule_why_not(&config->rules[i], LB_CARRIER_GRAFT))
+		    lb_rule_paths(&config->rules[i]).asked >= LB_CARRIER_GRAFT)
 			return true;
 	/* Passing reads the table in the kernel, and any reload may add the first UDP rule. */
 	return lb_config_shares_addresses(config);
