@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 #
-# layer4-lb as an image: only the daemon, lbctl and what they load. docs/containers.md says how to run it.
+# layer4-lb as an image: the daemon, lbctl, lb-kube and what they load. See docs/containers.md.
 #
 #   docker build -t layer4-lb .
 #   make image                  without a registry: the base is made by debootstrap
