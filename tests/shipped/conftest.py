@@ -4,6 +4,8 @@ Fixtures for the tests of what we ship, on real hosts: the package under systemd
 Docker, and the manifests on a Kubernetes node. The run ends with a table of what clients noticed.
 """
 import contextlib
+import fcntl
+import os
 import signal
 import sys
 from pathlib import Path
@@ -16,6 +18,15 @@ pytest.register_assert_rewrite("clients")
 from clients import HELD, PLAIN, RULES, Traffic, backend, close, hold
 from host import Host
 from lbtest.process import BUILD, PATIENCE, ROOT, run
+from visitors import Load
+
+collect_ignore = [] if os.environ.get("LB_TWO_NODES") else ["test_two_nodes.py"]
+
+TABLES = {
+    "row": (f"flows cut, of {HELD} on each path; and new clients",
+            ["event", *RULES, "refused", "longest wait"]),
+    "load": ("clients of Services", ["event", "served", "failed", "longest wait", "flows cut"]),
+}
 
 
 def pytest_configure():
@@ -32,14 +43,18 @@ def pytest_runtest_makereport():
 
 
 def pytest_terminal_summary(terminalreporter):
-    rows = [row for outcome in ("passed", "failed")
-            for report in terminalreporter.getreports(outcome) for _, row in report.user_properties]
-    rows = [["event", *RULES, "refused", "longest wait"], *sorted(rows)]
-    widths = [max(map(len, column)) for column in zip(*rows)]
-    terminalreporter.section(f"flows cut, of {HELD} on each path; and new clients")
-    for name, *cells in rows:
-        padded = [name.ljust(widths[0]), *map(str.rjust, cells, widths[1:])]
-        terminalreporter.line("  ".join(padded))
+    recorded = [entry for outcome in ("passed", "failed")
+                for report in terminalreporter.getreports(outcome)
+                for entry in report.user_properties]
+    for table, (title, head) in TABLES.items():
+        rows = [head, *sorted(row for key, row in recorded if key == table)]
+        if len(rows) == 1:
+            continue
+        widths = [max(map(len, column)) for column in zip(*rows)]
+        terminalreporter.section(title)
+        for name, *cells in rows:
+            padded = [name.ljust(widths[0]), *map(str.rjust, cells, widths[1:])]
+            terminalreporter.line("  ".join(padded))
 
 
 @pytest.fixture(scope="session")
@@ -62,10 +77,16 @@ def pem():
 
 @pytest.fixture(scope="session")
 def image_root(tmp_path_factory):
-    """A tar file with the contents of the image."""
-    folder = tmp_path_factory.mktemp("image")
-    run("env", "-C", ROOT, "scripts/packaging/image-root", BUILD, folder / "root", seconds=180)
-    run("tar", "-C", folder / "root", "--xattrs", "-cf", folder / "root.tar", ".")
+    """A tar file with the contents of the image. The first worker of a run makes it for all."""
+    folder = tmp_path_factory.getbasetemp()
+    if "PYTEST_XDIST_WORKER" in os.environ:
+        folder = folder.parent
+    with (folder / "root.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (folder / "root.tar").exists():
+            root = tmp_path_factory.mktemp("image") / "root"
+            run("env", "-C", ROOT, "scripts/packaging/image-root", BUILD, root, seconds=180)
+            run("tar", "-C", root, "--xattrs", "-cf", folder / "root.tar", ".")
     return folder / "root.tar"
 
 
@@ -92,3 +113,20 @@ def event(record_property):
         finally:
             close(traffic.flows)
     return under_traffic
+
+
+@pytest.fixture
+def under_load(record_property):
+    """Runs a `with` block under a Load, and adds a row to the table. No client may notice it."""
+    @contextlib.contextmanager
+    def loaded(name, net, targets, held=()):
+        with Load(net, targets, held) as load:
+            load.wait_for(10)
+            yield load
+            load.wait_for(10)
+        record_property("load", [name, str(len(load.waits) - len(load.failed)),
+                                 str(len(load.failed)), f"{max(load.waits):.2f} s",
+                                 f"{len(load.cut)} of {len(held)}"])
+        assert not load.failed, f"{load.failed[:5]} .. {load.failed[-1]}"
+        assert not load.cut, str(load.cut)
+    return loaded

@@ -11,16 +11,17 @@ IMAGE = f"layer4-lb:{(ROOT / 'VERSION').read_text().strip()}"
 
 
 class Host:
-    """The host sees <folder> as /mnt."""
+    """The host sees <folder> as /mnt. It makes its own network, or becomes <side> of <net>."""
     live = []
 
-    def __init__(self, release, folder):
+    def __init__(self, release, folder, net=None, side=LB):
         self.release, self.folder = release, folder
         self.lbctl = "lbctl"  # the command that reaches the daemon
         folder.chmod(0o755)
-        self.net = Net(f"h{len(Host.live)}")
+        self.owns_net = not net
+        self.net = net or Net(f"h{len(Host.live)}")
         self.process = Process("host", [ROOT / "scripts/testing/boot-host", release, folder,
-                                        self.net.names[LB]], folder)
+                                        self.net.names[side]], folder)
         Host.live.append(self)
 
     def wait_booted(self):
@@ -69,7 +70,8 @@ class Host:
         return self.attempt("""
             journalctl -o short-precise -n 60 _SYSTEMD_UNIT=layer4-lb.service + \
                 UNIT=layer4-lb.service + _SYSTEMD_UNIT=docker.service _TRANSPORT=journal
-            tail -n 30 /var/log/pods/layer4-lb*/*/*.log""").stdout
+            for log in /var/log/pods/layer4-lb*/*/*.log; do
+                echo $log; grep ' stderr ' $log | tail -n 30; done""").stdout
 
     def close(self):
         Host.live.remove(self)
@@ -77,4 +79,5 @@ class Host:
         self.process.signal(signal.SIGTERM)
         self.process.wait(60)
         self.process.close_stdin()
-        self.net.close()
+        if self.owns_net:
+            self.net.close()

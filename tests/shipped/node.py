@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-"""Makes a host a Kubernetes cluster of one node: control plane, kubelet, containerd and CoreDNS."""
+"""Makes hosts a Kubernetes cluster with both address families, RBAC, containerd and kube-proxy."""
 import secrets
 import shutil
 
@@ -9,7 +9,8 @@ from lbtest.net import LB_ADDR
 from lbtest.process import BUILD
 
 ADDRESS = LB_ADDR[4]
-PEM, ACCESS = "/etc/kubernetes/tls.pem", "/etc/kubernetes/access"
+CERT, KEY, ACCESS = "/etc/kubernetes/ca.crt", "/etc/kubernetes/tls.key", "/etc/kubernetes/access"
+PODS, SERVICES = "10.81.16.0/20,fd81:16::/32", "10.81.3.0/24,fd81:3::/112"
 
 # The host's cgroup has no controllers, so nothing enforces the resources of pods.
 CONTAINERD = """version = 2
@@ -28,63 +29,115 @@ KUBELET = {
     "cgroupsPerQOS": False, "enforceNodeAllocatable": [], "failSwapOn": False,
     "localStorageCapacityIsolation": False,
 }
-NETWORK = {"cniVersion": "1.0.0", "name": "pods", "plugins": [
-    {"type": "ptp", "ipam": {"type": "host-local", "subnet": "10.81.2.0/24",
-                             "routes": [{"dst": "0.0.0.0/0"}]}}]}
 # The time to live is that of kubeadm.
 COREDNS = f"cluster.local {{\n kubernetes {{\n  kubeconfig {ACCESS} test\n  ttl 30\n }}\n}}\n"
 
 
-def load_images(host, image_root):
+def name(number):
+    return f"node-{number}"
+
+
+def addresses(number):
+    return {4: f"10.81.0.{number}", 6: f"fd81::{number}"}
+
+
+def pod_networks(number):
+    return {4: f"10.81.{16 + number}.0/24", 6: f"fd81:16:{number}::/64"}
+
+
+def service(host, program, options):
+    """Starts the unit test-<program>, which a test may stop and start again."""
+    words = host.sh(f"echo $(command -v {program}) {options}")
+    host.write(f"/etc/systemd/system/test-{program}.service", f"[Service]\nExecStart={words}\n")
+    host.sh(f"systemctl start test-{program}")
+
+
+def build_images(host, image_root):
     """Builds our image, and `web:1` for backends, which by default sleeps as a pod's sandbox."""
     host.build_image(image_root)
     for program in (BUILD / "lb-demo-backend", "/bin/sleep"):
         shutil.copy(program, host.folder / "image")
     host.write("/mnt/image/Dockerfile", "FROM layer4-lb\nCOPY lb-demo-backend sleep /usr/bin/\n"
                'ENTRYPOINT ["sleep", "infinity"]\n')
+    # Docker leaves a firewall that forwards nothing.
     host.sh(f"""docker build -t web:1 /mnt/image; docker tag layer4-lb layer4-lb:next
-        docker save {IMAGE} layer4-lb:next web:1 | ctr -n k8s.io images import -
-        systemctl stop docker.socket docker""")
+        docker save -o /mnt/images.tar {IMAGE} layer4-lb:next web:1
+        systemctl stop docker.socket docker; nft flush ruleset; ip link del docker0""")
 
 
-def configure(host, pem):
+def make_credentials(host):
+    """The tests and the programs of Kubernetes may do everything. RBAC limits the pods."""
     token = secrets.token_hex()
-    host.write(PEM, pem)
     host.write("/etc/kubernetes/tokens", f"{token},test,test,system:masters\n")
+    host.sh(f"""openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=api \
+        -keyout {KEY} -out {CERT} -addext subjectAltName=IP:{ADDRESS},IP:10.81.3.1""")
     host.write(ACCESS, {
         "apiVersion": "v1", "kind": "Config", "current-context": "test",
         "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
         "users": [{"name": "test", "user": {"token": token}}],
-        "clusters": [{"name": "test", "cluster": {"server": "https://127.0.0.1:6443",
-                                                  "certificate-authority": PEM}}]})
-    host.sh(f"install -D {ACCESS} ~/.kube/config")
+        "clusters": [{"name": "test", "cluster": {"server": f"https://{ADDRESS}:6443",
+                                                  "certificate-authority": CERT}}]})
+
+
+def configure(host, number):
+    host.sh(f"""install -D {ACCESS} ~/.kube/config; hostname {name(number)}
+        sysctl net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1""")
     host.write("/etc/containerd/config.toml", CONTAINERD)
-    host.write("/etc/cni/net.d/pods.conflist", NETWORK)
+    host.write("/etc/cni/net.d/pods.conflist", {"cniVersion": "1.0.0", "name": "pods", "plugins": [
+        {"type": "ptp", "ipam": {
+            "type": "host-local", "routes": [{"dst": "0.0.0.0/0"}, {"dst": "::/0"}],
+            "ranges": [[{"subnet": subnet}] for subnet in pod_networks(number).values()]}}]})
     host.write("/etc/kubernetes/kubelet.yaml", KUBELET)
-    host.write("/etc/kubernetes/Corefile", COREDNS)
     # The kubelet insists on the kernel's log and on these global settings. It gets plain files.
     host.sh("""ln -s null /dev/kmsg; cd /proc/sys
         for key in vm/{overcommit_memory,panic_on_oom} kernel/{panic,panic_on_oops,keys/root_*}; do
             copy=$(mktemp); cat $key >$copy; mount --bind $copy $key; done""")
-    for name in ("kubernetes", "kubectl", "coredns"):
-        host.sh(f"ln -sf /opt/{extra(name).name}/bin/* /usr/local/bin/")
+    for package in ("kubernetes", "kubectl", "coredns"):
+        host.sh(f"ln -sf /opt/{extra(package).name}/bin/* /usr/local/bin/")
 
 
-def start(host, image_root, pem):
-    def service(program, options):
-        host.sh(f"systemd-run --unit=test-{program} {program} {options}")
+def start_node(host, number):
+    host.sh("systemctl start containerd; ctr -n k8s.io images import /mnt/images.tar")
+    service(host, "kubelet", f"--kubeconfig={ACCESS} --config=/etc/kubernetes/kubelet.yaml "
+            f"--node-ip={','.join(addresses(number).values())}")
+    host.wait(f"kubectl wait --for=condition=Ready node/{name(number)}")
+    # The size of the conntrack table is a setting of the whole machine.
+    service(host, "kube-proxy", f"--kubeconfig={ACCESS} --conntrack-max-per-core=0 "
+            f"--cluster-cidr={PODS}")
 
-    configure(host, pem)
-    service("etcd", "--data-dir=/run/etcd")
-    service("kube-apiserver", f"""--etcd-servers=http://127.0.0.1:2379 \
-        --advertise-address={ADDRESS} --service-cluster-ip-range=10.81.3.0/24 \
-        --token-auth-file=/etc/kubernetes/tokens --tls-{{cert,private-key}}-file={PEM} \
-        --service-account-{{,signing-}}key-file={PEM} --service-account-issuer=test""")
-    load_images(host, image_root)
+
+def start(host, image_root):
+    """Makes <host> the control plane and node 1. Cluster addresses need a default route there."""
+    make_credentials(host)
+    configure(host, 1)
+    service(host, "etcd", "--data-dir=/run/etcd")
+    service(host, "kube-apiserver", f"""--etcd-servers=http://127.0.0.1:2379 \
+        --advertise-address={ADDRESS} --service-cluster-ip-range={SERVICES} \
+        --authorization-mode=RBAC --token-auth-file=/etc/kubernetes/tokens \
+        --tls-cert-file={CERT} --tls-private-key-file={KEY} \
+        --service-account-key-file={CERT} --service-account-signing-key-file={KEY} \
+        --service-account-issuer=test --kubelet-preferred-address-types=InternalIP""")
+    build_images(host, image_root)
     host.wait("kubectl get --raw /readyz")
-    service("kubelet", f"--kubeconfig={ACCESS} --config=/etc/kubernetes/kubelet.yaml "
-            f"--node-ip={ADDRESS}")
-    for program in ("kube-controller-manager", "kube-scheduler"):
-        service(program, f"--kubeconfig={ACCESS} --leader-elect=false")
-    service("coredns", "-conf /etc/kubernetes/Corefile")
-    host.wait("kubectl wait --for=condition=Ready node/host; kubectl get serviceaccount default")
+    common = f"--kubeconfig={ACCESS} --leader-elect=false"
+    service(host, "kube-controller-manager", f"{common} --root-ca-file={CERT}")
+    service(host, "kube-scheduler", common)
+    start_node(host, 1)
+    host.wait("kubectl get serviceaccount default")
+
+
+def join(host, first):
+    """Makes <host> node 2 of the cluster of <first>."""
+    for path in (ACCESS, CERT):
+        host.write(path, first.sh(f"cat {path}"))
+    (host.folder / "images.tar").hardlink_to(first.folder / "images.tar")
+    configure(host, 2)
+    for here, there in ((first, 2), (host, 1)):
+        for family, network in pod_networks(there).items():
+            here.sh(f"ip route add {network} via {addresses(there)[family]}")
+    start_node(host, 2)
+
+
+def start_dns(host):
+    host.write("/etc/kubernetes/Corefile", COREDNS)
+    service(host, "coredns", "-conf /etc/kubernetes/Corefile")

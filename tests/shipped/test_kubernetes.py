@@ -29,7 +29,8 @@ spec: {clusterIP: None, selector: {app: web}, ports: [{name: http, port: 8000}]}
 @pytest.fixture(scope="module")
 def cluster(boot, image_root, pem):
     with boot(13) as booted:
-        node.start(booted, image_root, pem)
+        node.start(booted, image_root)
+        node.start_dns(booted)
         path = shutil.copytree(ROOT / "deploy", booted.folder / "deploy") / "k8s/configmap.yaml"
         manifest = yaml.safe_load(path.read_text())
         config = yaml.safe_load(manifest["data"]["lb.yaml"])
