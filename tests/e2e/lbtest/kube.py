@@ -9,6 +9,7 @@ What a test of lb-kube works with: nodes, Services and clients.
         kube.wait_served("ab", web.address())
 """
 import contextlib
+import itertools
 import signal
 
 from . import kube_pods
@@ -106,6 +107,11 @@ class Service:
         return min(wait(lambda: [a for a in self.addresses() if family_of(a) == family],
                         f"{self.name} has an address of IPv{family}"))
 
+    def granted(self):
+        """The ports that the status lists without an error, as in {"TCP/80"}."""
+        return {f"{port['protocol']}/{port['port']}" for entry in self.ingress()
+                for port in entry.get("ports", []) if "error" not in port}
+
     def events(self):
         """[(reason, message)], selected as `kubectl describe` does."""
         selector = ",".join(f"involvedObject.{key}={value}" for key, value in (
@@ -138,7 +144,7 @@ class Kube:
     def __init__(self, cluster, folder):
         self.net, self.api, self.pods, self.folder = cluster.net, cluster.api, cluster.pods, folder
         self.nodes, self.stack = [], contextlib.ExitStack()
-        self.close = self.stack.close
+        self.close, self.spare_ports = self.stack.close, itertools.count(7000)
         for undo in (self.api.clear, self.pods.sick.clear, self.pods.checks.clear):
             self.stack.callback(undo)
 
@@ -186,8 +192,32 @@ class Kube:
             return "?"
         return "".join(sorted({answer.pod if answer else "-" for answer in answers}))
 
+    def admits(self, *where, **how):
+        """Whether a client is served. Access lists leave the others without any answer."""
+        return self.served(*where, clients=1, seconds=0.2, **how) not in ("-", "?")
+
     def wait_served(self, pods, *where, **how):
         wait_equal(lambda: self.served(*where, seconds=0.5, **how), pods)
+
+    def settle(self, *services):
+        """
+        Waits until <services> have a status, and then until a new Service works. Watches keep the
+        order of changes, so all earlier ones are in force by then.
+        """
+        for service in services:
+            wait(service.ingress, f"{service.name} has a status")
+        port = next(self.spare_ports)
+        self.wait_served("d", self.service(f"last-{port}", [port], "d").address(), port, clients=1)
+
+    def all_events(self, *services):
+        """
+        The Events of <services>, for a test that expects none. lb-kube reports for each Service in
+        turn, so theirs come before the second one of a new Service.
+        """
+        port = next(self.spare_ports)
+        last = self.service(f"last-{port}", [port], None, annotations={"one": "", "two": ""})
+        wait(lambda: last.events()[1:], f"{last.name} has two Events")
+        return [event for service in services for event in service.events()]
 
     def finish(self):
         """Each lb-kube must end well, unless the test has killed it."""

@@ -19,7 +19,7 @@ from .process import PATIENCE, wait_until
 
 HOST, PORT = BACKEND_ADDR[4], 6443
 OWN_NAMESPACE = "layer4-lb"
-NAMESPACES = ("default", "other")
+NAMESPACES = ("default", "other", "n" * 63)
 # The first two have the rights that lb-kube needs in a cluster. The third may also read Nodes.
 TOKEN, NEXT_TOKEN, OUTSIDE_TOKEN = "first-secret", "next-secret", "outside-secret"
 _TOKENS = (f"admin,admin,0,system:masters\n{TOKEN},inside,1,lb-kube\n"

@@ -127,7 +127,7 @@ class Front(socketserver.ThreadingTCPServer):
     daemon_threads = True
     request_queue_size = 128
 
-    def __init__(self, api, pair=None):  # pylint: disable=super-init-not-called
+    def __init__(self, api, pair=None):
         self.api = api
         self.requests, self.sockets, self.replace, self.is_away = [], [], {}, False
         self.intercept = lambda request: None

@@ -9,7 +9,7 @@ The network of the tests of lb-kube. Two nodes lie between the clients and the p
 The clients reach the pool through one node, and the pods reach the clients through the same one.
 """
 from .net import BACKEND, CLIENT, LB, Net, _has_ipv6
-from .process import wait_until
+from .process import run, wait_until
 
 NODE_SIDES = {1: LB, 2: "second"}
 NODE_ADDR = {1: {4: "10.81.0.1", 6: "fd81::1"}, 2: {4: "10.81.0.3", 6: "fd81::3"}}
@@ -40,6 +40,9 @@ class KubeNet(Net):
                          *(f"addr add {addr} dev eth0" for own in further for addr in own.values()))
         for side in self.names:
             self.call(side, wait_until, _has_ipv6, 20, f"IPv6 works on {side}")
+        for side in NODE_SIDES.values():  # each refused datagram gets its ICMP error
+            run(*self.inside(side), "sysctl", "net.ipv4.icmp_ratemask=0",
+                "net.ipv6.icmp.ratelimit=0")
         self.route_through(1)
 
     def route_through(self, node):

@@ -3,6 +3,7 @@
 import json
 import os
 import signal
+import socket
 
 from .daemon import Daemon, rule
 from .kube_api import TOKEN
@@ -13,6 +14,14 @@ from .process import BUILD, run, wait_until
 LB_KUBE = BUILD / "lb-kube"
 TABLE = 4747
 SECONDS = 60
+
+
+def cluster_key(folder):
+    """Writes a file for --cluster-key."""
+    key = folder / "cluster.key"
+    key.touch(0o600)
+    key.write_text(os.urandom(32).hex())
+    return key
 
 
 class Node:
@@ -90,6 +99,26 @@ class Node:
     def rules(self):
         """{name: rule} of the written file."""
         return {r["name"]: r for r in self.written().get("rules", [])}
+
+    def backends(self, name):
+        """The sorted addresses of a written rule's backends."""
+        entries = self.rules().get(name, {}).get("backends", [])
+        return sorted(entry if isinstance(entry, str) else entry["addr"] for entry in entries)
+
+    def listen(self, address, port, protocol="TCP", uid=0):
+        """Returns the socket of another program, which belongs to <uid>."""
+        sock = self.net.call(LB, socket.socket,
+                             socket.AF_INET6 if ":" in address else socket.AF_INET,
+                             socket.SOCK_STREAM if protocol == "TCP" else socket.SOCK_DGRAM)
+        os.fchown(sock.fileno(), uid, uid)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, protocol == "TCP")
+        sock.bind((address, port))
+        if protocol == "TCP":
+            sock.listen(1024)
+        return sock
+
+    def reloads(self, result="applied"):
+        return self.daemon.metric("l4lb_reloads_total", result=result)
 
     def on_loopback(self):
         """The addresses that were added to lo."""

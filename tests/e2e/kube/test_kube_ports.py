@@ -1,0 +1,118 @@
+# SPDX-License-Identifier: MIT
+"""Ports that another Service or program has. None of them holds up other ports."""
+import json
+import time
+
+import pytest
+
+from lbtest.kube import ports_of, wait, wait_equal
+from lbtest.kube_net import NODE_ADDR, PODS, POOL
+
+ADDR = NODE_ADDR[1][4]
+STRANGER = 64001
+
+
+def test_a_port_belongs_to_the_first_service_that_asks_for_it(kube):
+    node = kube.node().start()
+    older = kube.service("a-older", [80, "UDP/80"], None)
+    older.change(ports=ports_of("UDP/80"))
+    older.set_pods("a")
+    wait_equal(older.granted, {"UDP/80"})
+    first = kube.service("first", pods="b", namespace="other")
+    kube.wait_served("b", ADDR)
+    older.change(ports=older.ports)
+    older.wait_event("PortUnavailable", "80")
+    node.stop()
+    node.start()
+    kube.settle()
+    assert (kube.served(ADDR), kube.served(ADDR, 80, "UDP")) == ("b", "a")
+    first.delete()
+    kube.wait_served("a", ADDR)
+
+
+@pytest.mark.parametrize("options, reserved, free", [
+    ((), (22, 179, 2379, 2380, 6443, 10248, 10259, 30000, 32767), (23, 10260, 29999)),
+    (("--reserved-ports", "80,90-92"), (80, 90, 92), (22, 93)),
+    (("--pool", POOL), (22, 30000), (23,))], ids=["default", "option", "pool"])
+def test_no_service_gets_a_reserved_port(kube, options, reserved, free):
+    node = kube.node().start(*options)
+    web = kube.service("web", reserved + free)
+    for port in free:
+        kube.wait_served("a", web.address(), port)
+    assert set(node.rules()) == {f"default.web.tcp{port}" for port in free}
+    web.wait_event("PortUnavailable", "reserved")
+
+
+def test_a_busy_port_gets_an_event_and_is_served_when_it_has_been_free_for_a_while(kube):
+    node = kube.node().start()
+    cases = [(address, port, protocol, uid) for port, (address, protocol, uid) in enumerate((
+        ("0.0.0.0", "TCP", STRANGER), ("::", "TCP", STRANGER), (ADDR, "UDP", STRANGER),
+        ("0.0.0.0", "TCP", 0), (ADDR, "UDP", 0)), 600)]
+    sockets = [kube.keep(node.listen(*case)) for case in cases]
+    for _, port, protocol, uid in cases:
+        service = kube.service(f"web{port}", [f"{protocol}/{port}", port + 100])
+        service.wait_event("PortBusy", str(port), node.name)
+        kube.wait_served("a", ADDR, port + 100)
+        assert uid == 0 or node.reloads("refused") == 0
+    freed = time.monotonic()
+    for sock in sockets:
+        sock.close()
+    for _, port, protocol, _ in cases:
+        kube.wait_served("a", ADDR, port, protocol)
+        # The 10 s count from when lb-kube has last seen the socket.
+        assert time.monotonic() - freed > 3
+
+
+def test_a_socket_at_another_address_or_protocol_is_no_obstacle(kube):
+    node = kube.node().start()
+    for address, protocol in (("127.0.0.1", "TCP"), (NODE_ADDR[1][6], "TCP"), ("0.0.0.0", "UDP")):
+        kube.keep(node.listen(address, 610, protocol, STRANGER))
+    web = kube.service("web", [610])
+    kube.wait_served("a", ADDR, 610)
+    assert not kube.all_events(web)
+
+
+@pytest.mark.parametrize("options", [(), ("--pool", POOL)], ids=["nodes", "pool"])
+def test_the_daemon_can_start_although_ports_of_services_have_become_busy(kube, options):
+    node = kube.node().start(*options)
+    web = kube.service("web", [80, 620, 621, 622])
+    address = web.address()
+    kube.wait_served("a", address)
+    node.stop()
+    node.daemon.stop()
+    for file in node.output.parent.iterdir():
+        file.unlink()
+    kube.keep(node.listen("0.0.0.0", 620, uid=STRANGER))
+    config = json.loads(node.daemon.config.read_text())
+    config["rules"].append({"name": "own", "listen": f"{address}:622", "backends": ["127.0.0.1:9"]})
+    node.daemon.configure({**config, "admin": {"metrics": "0.0.0.0:621"}})
+    node.spawn(*options).wait_ready()
+    node.daemon.start()
+    kube.wait_served("a", address)
+    web.wait_event("PortBusy", "620")
+
+
+def test_ports_of_the_daemon_itself_hold_up_no_service(kube):
+    node = kube.node(admin={"metrics": "0.0.0.0:630"}, rules=[
+        {"name": "own", "listen": f"{ADDR}:631", "backends": [f"{PODS['b'][4]}:8000"]},
+        {"name": "default.web632.tcp632", "listen": "127.0.0.1:9092", "backends": ["127.0.0.1:9"]}])
+    node.daemon.metrics_addr = (ADDR, 630)
+    node.start()
+    for port in (630, 631, 632):
+        service = kube.service(f"web{port}", [port, port + 100])
+        wait(lambda s=service: dict(s.events()).keys() & {"PortBusy", "Refused"}, "an Event")
+        kube.wait_served("a", ADDR, port + 100)
+    assert node.reloads() and kube.served(ADDR, 631) == "b"
+
+
+def test_changes_take_effect_when_a_broken_main_file_is_mended(kube):
+    node = kube.node().start()
+    web = kube.service("web")
+    kube.wait_served("a", ADDR)
+    good = node.daemon.config.read_text()
+    node.daemon.config.write_text(good.replace("workers", "wrokers"))
+    web.set_pods("b")
+    wait(lambda: "wrokers" in node.log, "lb-kube tells why the reload was refused")
+    assert kube.served(ADDR) == "a"
+    node.daemon.config.write_text(good)
+    kube.wait_served("b", ADDR)
