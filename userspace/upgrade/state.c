@@ -416,8 +416,7 @@ static void takeover_state_drop_rules(struct lb_service *s, json_t *rules)
 	for (size_t i = 0; i < s->rules_count; i++)
 		if (s->rules[i].config)
 			json_object_del(dropped, lb_takeover_full_name(&s->rules[i], own));
-	json_object_foreach(dropped, name, rule)
-	{
+	json_object_foreach (dropped, name, rule) {
 		const json_t *ms = json_object_get(rule, "drain_ms");
 		const char *sni_route = strchr(name, '/');
 

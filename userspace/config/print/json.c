@@ -192,8 +192,7 @@ static json_t *editor_of_switched(json_t *properties, json_t *required)
 	json_t *names = json_object(), *key;
 	const char *name;
 
-	json_object_foreach(properties, name, key)
-	{
+	json_object_foreach (properties, name, key) {
 		json_object_set_new(names, name, json_true());
 	}
 	return json_pack("{s:s, s:o, s:b, s:i, s:{s:[s], s:{s:{s:b}}}, s:b, s:{s:o, s:o}}", "type",

@@ -118,8 +118,7 @@ void lb_schema_json_allow_one(json_t *schema, const char *pointer)
 		snprintf(below, sizeof(below), "%s/%zu", pointer, i);
 		lb_schema_json_allow_one(json_array_get(schema, i), below);
 	}
-	json_object_foreach(schema, name, member)
-	{
+	json_object_foreach (schema, name, member) {
 		snprintf(below, sizeof(below), "%s/%s", pointer, name);
 		lb_schema_json_allow_one(member, below);
 	}

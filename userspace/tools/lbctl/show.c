@@ -262,8 +262,7 @@ static void show_print_nat(const json_t *reply, FILE *out)
 	if (show_number_of(counts, "begun"))
 		fprintf(out, ", %s so far", COUNT_OF(counts, "begun", "connection"));
 	fputc('\n', out);
-	json_object_foreach(counts, word, count)
-	{
+	json_object_foreach (counts, word, count) {
 		if (strcmp(word, "begun") != 0 && strcmp(word, "established") != 0)
 			fprintf(out, "%7" JSON_INTEGER_FORMAT "  %s\n", json_integer_value(count),
 				show_explain_nat(word));
@@ -286,8 +285,7 @@ static void show_print_udp(const json_t *udp, FILE *out)
 	fprintf(out, "udp: %s, table %" PRIu64 " of %" PRIu64 ", %s\n",
 		COUNT_OF(udp, "flows", "flow"), show_number_of(udp, "table_flows"),
 		show_number_of(udp, "table_flows_max"), COUNT_OF(udp, "ports", "local port"));
-	json_object_foreach(dropped, word, count)
-	{
+	json_object_foreach (dropped, word, count) {
 		fprintf(out, "udp: %s dropped (%s)\n", COUNT_OF(dropped, word, "datagram"), word);
 	}
 }
@@ -365,8 +363,7 @@ static void show_print_paths(const json_t *rules, const char *head, const char *
 		json_object_set_new(counts, key,
 				    json_integer((json_int_t)show_number_of(counts, key) + 1));
 	}
-	json_object_foreach(counts, path, count)
-	{
+	json_object_foreach (counts, path, count) {
 		fprintf(out, "%s%s for %s", sep, path,
 			LB_COUNTED((uint64_t)json_integer_value(count), noun));
 		sep = ", ";

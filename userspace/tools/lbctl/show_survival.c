@@ -94,8 +94,7 @@ static void survival_print_flows(const json_t *flows, FILE *out)
 	fprintf(out, "%s would survive this node, %" PRIu64 " would not\n",
 		LB_COUNTED(survival_number(flows, "survive"), "flow"),
 		survival_number(flows, "at_risk"));
-	json_object_foreach(risks, word, count)
-	{
+	json_object_foreach (risks, word, count) {
 		if (json_integer_value(count))
 			fprintf(out, "%7" JSON_INTEGER_FORMAT "  %s\n", json_integer_value(count),
 				survival_explain(word));

@@ -231,8 +231,7 @@ static void top_frame_append_refusals(struct lb_top_frame *f, const struct lb_to
 
 	lb_top_text_begin(&text, f->width);
 	lb_top_text_put(&text, "refused:");
-	json_object_foreach(words, word, count)
-	{
+	json_object_foreach (words, word, count) {
 		double n = lb_top_rate_in(t, LB_TOP_NAME_OF_TOTAL, total, "refusals", word);
 
 		if (n <= 0)

@@ -39,8 +39,8 @@ double lb_top_refused_rate(const struct lb_top *t, const char *name, const json_
 
 	if (!json_is_object(words) || !json_object_get(t->rows_before, name))
 		return LB_TOP_UNKNOWN;
-	json_object_foreach(words, word, count) sum =
-		lb_top_sum(sum, lb_top_rate_in(t, name, row, "refusals", word));
+	json_object_foreach (words, word, count)
+		sum = lb_top_sum(sum, lb_top_rate_in(t, name, row, "refusals", word));
 	return sum;
 }
 
@@ -479,8 +479,7 @@ json_t *lb_top_refusals_of(const json_t *overview)
 		json_t *count;
 		const char *word;
 
-		json_object_foreach(json_object_get(rule, "refusals"), word, count)
-		{
+		json_object_foreach (json_object_get(rule, "refusals"), word, count) {
 			if (json_array_append_new(list,
 						  json_pack("{s:s,s:s,s:O,s:O}", "rule",
 							    lb_word(rule, "rule"), "reason", word,
