@@ -7,6 +7,7 @@
 #include <string.h>
 
 #include "base/array.h"
+#include "base/cleanup.h"
 #include "host/netlink.h"
 
 #define NO_RULE UINT32_MAX
@@ -108,37 +109,50 @@ static void listeners_decide(struct search *s)
 	s->found.count = kept;
 }
 
-static void listeners_on_own_address(void *arg, const struct lb_addr *own)
+static void listeners_sort(struct lb_own_listeners *l)
 {
-	struct search *s = arg;
+	if (l->count)
+		qsort(l->all, l->count, sizeof(*l->all), listeners_by_address);
+}
 
-	if (listeners_is_link_local(own))
-		return;
-	for (size_t i = 0; i < s->rules->count; i++) {
-		const struct lb_own_listener *rule = &s->rules->all[i];
-		struct lb_addr here = *own;
+static void listeners_on_own_address(void *own, const struct lb_addr *addr)
+{
+	if (!listeners_is_link_local(addr))
+		listeners_add(own, addr, 0, NO_RULE);
+}
 
-		if (rule->addr.sa.sa_family != own->sa.sa_family)
-			continue;
-		lb_addr_set_port(&here, lb_addr_port(&rule->addr));
-		if (lb_addr_is_any(&rule->addr) || lb_addr_equal(&rule->addr, &here))
-			listeners_add(&s->found, own, lb_addr_port(&here), (uint32_t)i);
+/* Adds what entry <index> of the rules claims of <own>, the host's sorted addresses with port 0. */
+static void listeners_claim(struct search *s, const struct lb_own_listeners *own, uint32_t index)
+{
+	struct lb_own_listener host = s->rules->all[index];
+	const uint16_t port = lb_addr_port(&host.addr);
+
+	lb_addr_set_port(&host.addr, 0);
+	if (lb_addr_is_any(&host.addr)) {
+		for (size_t i = 0; i < own->count; i++)
+			if (own->all[i].addr.sa.sa_family == host.addr.sa.sa_family)
+				listeners_add(&s->found, &own->all[i].addr, port, index);
+	} else if (bsearch(&host, own->all, own->count, sizeof(host), listeners_by_address)) {
+		listeners_add(&s->found, &host.addr, port, index);
 	}
 }
 
 int lb_own_listeners_find(const struct lb_own_listeners *rules, struct lb_own_listeners *ret)
 {
+	LB_AUTO(lb_own_listeners_free) struct lb_own_listeners own = {};
 	struct search s = {.rules = rules};
-	int err = lb_netlink_addresses(listeners_on_own_address, &s);
+	int err = lb_netlink_addresses(listeners_on_own_address, &own);
 
-	if (!err && (rules->out_of_memory || s.found.out_of_memory))
+	listeners_sort(&own);
+	for (uint32_t i = 0; i < rules->count && own.count; i++)
+		listeners_claim(&s, &own, i);
+	if (!err && (rules->out_of_memory || own.out_of_memory || s.found.out_of_memory))
 		err = -ENOMEM;
 	if (err) {
 		lb_own_listeners_free(&s.found);
 		return err;
 	}
-	if (s.found.count)
-		qsort(s.found.all, s.found.count, sizeof(*s.found.all), listeners_by_address);
+	listeners_sort(&s.found);
 	listeners_decide(&s);
 	*ret = s.found;
 	return 0;

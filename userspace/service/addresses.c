@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See addresses.h. The index is sorted by family, then by port. So addresses that may conflict are
+ * See addresses.h. The index is sorted by family, port and host. So addresses that may conflict are
  * next to each other. The one that stands for all addresses comes first.
  */
 #include "service/addresses.h"
 
 #include <errno.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include "base/array.h"
 #include "config/listen.h"
@@ -18,12 +19,22 @@ static int addresses_by_port(const struct lb_addr *a, const struct lb_addr *b)
 	return order ? order : (int)lb_addr_port(a) - (int)lb_addr_port(b);
 }
 
+/* Addresses that differ only in their scope count as equal. */
+static int addresses_by_host(const struct lb_addr *a, const struct lb_addr *b)
+{
+	int order = addresses_by_port(a, b) ?: (int)lb_addr_is_any(b) - (int)lb_addr_is_any(a);
+
+	if (order)
+		return order;
+	if (a->sa.sa_family == AF_INET)
+		return memcmp(&a->in4.sin_addr, &b->in4.sin_addr, sizeof(a->in4.sin_addr));
+	return memcmp(&a->in6.sin6_addr, &b->in6.sin6_addr, sizeof(a->in6.sin6_addr));
+}
+
 static int addresses_compare(const void *a, const void *b)
 {
-	const struct lb_addr *x = ((const struct lb_address *)a)->addr;
-	const struct lb_addr *y = ((const struct lb_address *)b)->addr;
-
-	return addresses_by_port(x, y) ?: (int)lb_addr_is_any(y) - (int)lb_addr_is_any(x);
+	return addresses_by_host(((const struct lb_address *)a)->addr,
+				 ((const struct lb_address *)b)->addr);
 }
 
 int lb_addresses_add(struct lb_addresses *a, const struct lb_rule_config *config,
@@ -47,15 +58,16 @@ void lb_addresses_sort(struct lb_addresses *a)
 		qsort(a->all, a->count, sizeof(*a->all), addresses_compare);
 }
 
-/* Returns the first index whose family and port are not less than those of <addr>. */
-static size_t addresses_first(const struct lb_addresses *a, const struct lb_addr *addr)
+/* Returns the first index whose address is not less than <addr> in this <order>. */
+static size_t addresses_first(const struct lb_addresses *a, const struct lb_addr *addr,
+			      int (*order)(const struct lb_addr *, const struct lb_addr *))
 {
 	size_t from = 0, to = a->count;
 
 	while (from < to) {
 		size_t middle = from + (to - from) / 2;
 
-		if (addresses_by_port(a->all[middle].addr, addr) < 0)
+		if (order(a->all[middle].addr, addr) < 0)
 			from = middle + 1;
 		else
 			to = middle;
@@ -63,23 +75,31 @@ static size_t addresses_first(const struct lb_addresses *a, const struct lb_addr
 	return from;
 }
 
+static const struct lb_address *addresses_entry_of(const struct lb_addresses *a,
+						   const struct lb_addr *addr)
+{
+	for (size_t i = addresses_first(a, addr, addresses_by_host);
+	     i < a->count && !addresses_by_host(a->all[i].addr, addr); i++)
+		if (lb_addr_equal(a->all[i].addr, addr))
+			return &a->all[i];
+	return NULL;
+}
+
 const struct lb_rule *lb_addresses_find(const struct lb_addresses *a, const struct lb_addr *addr)
 {
-	for (size_t i = addresses_first(a, addr);
-	     i < a->count && !addresses_by_port(a->all[i].addr, addr); i++)
-		if (lb_addr_equal(a->all[i].addr, addr))
-			return a->all[i].rule;
-	return NULL;
+	const struct lb_address *entry = addresses_entry_of(a, addr);
+
+	return entry ? entry->rule : NULL;
 }
 
 bool lb_addresses_conflict(const struct lb_addresses *a, const struct lb_addr *addr)
 {
-	for (size_t i = addresses_first(a, addr);
-	     i < a->count && !addresses_by_port(a->all[i].addr, addr); i++)
-		if (lb_addr_is_any(a->all[i].addr) || lb_addr_is_any(addr) ||
-		    lb_addr_equal(a->all[i].addr, addr))
-			return true;
-	return false;
+	size_t first = addresses_first(a, addr, addresses_by_port);
+
+	if (first == a->count || addresses_by_port(a->all[first].addr, addr))
+		return false;
+	return lb_addr_is_any(a->all[first].addr) || lb_addr_is_any(addr) ||
+	       addresses_entry_of(a, addr);
 }
 
 bool lb_addresses_cover(const struct lb_addresses *a, const struct lb_addr *addr)
