@@ -354,6 +354,17 @@ def test_a_pod_takes_over_when_dns_fails_for_both(net, folder, pins, pods, name)
     assert "waits for an answer" not in following.log
 
 
+def test_reloads_do_not_cancel_the_takeover_by_the_next_pod(pins, pods):
+    start = pods("auto")
+    pod = ready(start(pins))
+    following = start(pins)
+    wait_until(lambda: "has taken over" in pod.execute(["/usr/bin/lbctl", "reload"]).stderr, 60,
+               lambda: pod.log)
+    following.wait_ready()
+    assert "this one serves on" not in pod.log
+    assert [pod.end(), following.end()] == [0, 0]
+
+
 def test_a_pod_with_other_addresses_does_not_take_over(net, folder, pins, pods):
     start = pods("relay")
     path = folder / "etc/layer4-lb/lb.yaml"
