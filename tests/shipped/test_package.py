@@ -8,6 +8,7 @@ import time
 
 import pytest
 
+import outside
 from clients import HELD, IN_KERNEL, PINNED, PLAIN, RULES, close, hold, rules
 from lbtest import dns
 from lbtest.process import BUILD, ROOT, run
@@ -106,8 +107,11 @@ def assert_logged(host, flows):
 def test_the_installed_service_is_valid_confined_and_off(host):
     host.sh(f"dpkg -i /mnt/new.deb; layer4-lb --check --config {CONFIG}")
     assert (unit(host, "UnitFileState"), unit(host, "ActiveState")) == ("disabled", "inactive")
-    assert not host.sh("systemd-analyze verify --man=no layer4-lb.{service,socket} 2>&1")
-    host.sh("systemd-analyze security --threshold=25 layer4-lb.service")
+    assert not host.sh("systemd-analyze verify --man=no layer4-lb.{service,socket} "
+                       "lb-kube.service 2>&1")
+    for name in ("layer4-lb", "lb-kube"):
+        host.sh(f"systemd-analyze security --threshold=25 {name}.service")
+    assert host.sh("systemctl show -P UnitFileState lb-kube") == "disabled"
     assert not host.sh(r"""cd /usr/share/doc/layer4-lb
         grep -rPo --include='*.md' '\]\(\K(?!\w+:)[^)#\s]+' . | while IFS=: read -r page link; do
             [ -e "${page%/*}/$link" ] || echo "$page: $link is missing"; done""")
@@ -230,6 +234,27 @@ def test_flows_outlive_a_restart_while_the_service_is_busy(host, event):
     for flow in flows:
         flow.ask()
     close(flows)
+
+
+@pytest.mark.parametrize("host", [13], indirect=True)
+def test_lb_kube_serves_a_service_through_upgrades_and_restarts(host):
+    outside.start_api(host)
+    host.sh("dpkg -i /mnt/new.deb")
+    outside.set_up(host)
+    assert not host.succeeds("runuser -u layer4-lb cat /etc/lb-kube/token")
+    first = host.sh("systemctl show -P MainPID lb-kube")
+    with outside.expose(host, 80) as client, outside.reloading(host):
+        for command in ("lbctl upgrade", "systemctl restart layer4-lb",
+                        "dpkg -i --force-confold /mnt/new.deb"):
+            replace(host, command)
+            host.sh("systemctl reload layer4-lb")
+            outside.assert_echoes(client)
+    assert host.sh("systemctl show -P MainPID lb-kube") not in (first, "0")
+    outside.rotate_token(host)
+    outside.expose(host, 81).close()
+    assert host.sh("systemctl show -P NRestarts lb-kube") == "0"
+    host.sh("systemctl stop layer4-lb lb-kube")
+    assert "4747" not in host.sh("ip addr; ip route show table all; nft list tables")
 
 
 @both_releases

@@ -8,7 +8,7 @@ kind: ServiceAccount
 metadata: {name: lb-kube-outside}
 automountServiceAccountToken: false
 ---
-# Kubernetes fills in `token` and `ca.crt`. The token is valid until this Secret is deleted.
+# Kubernetes fills in `token` and `ca.crt`. The token does not expire.
 apiVersion: v1
 kind: Secret
 type: kubernetes.io/service-account-token

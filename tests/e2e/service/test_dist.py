@@ -116,7 +116,7 @@ def test_an_installation_stands_alone_and_can_be_removed(root, before):
     unit = (root / "usr/local/lib/systemd/system/layer4-lb.service").read_text()
     shell(root, re.search(r"^ExecStart=(\S+)", unit, re.M).group(1) +
           " --check --config /etc/layer4-lb/lb.yaml")
-    for name in ("layer4-lb", "lbctl", "lb-import"):
+    for name in ("layer4-lb", "lbctl", "lb-import", "lb-kube"):
         assert shell(root, f"{name} --version") == run(BUILD / name, "--version").stdout
     shell(root, f"mv /away '{TOP}'; '{TOP}/uninstall'")
     assert set(root.rglob("*")) == files

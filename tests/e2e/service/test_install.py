@@ -28,12 +28,14 @@ def make(tmp_path):
 def test_an_installation_is_complete_and_can_be_removed(make, tmp_path):
     (tmp_path / "root/usr/share/man/man1").mkdir(parents=True)
     found = make("install", PREFIX="/usr")
-    unit = found["usr/lib/systemd/system/layer4-lb.service"].read_text()
-    # Programs that the unit names, the sample, and the older path of the daemon.
+    unit = "".join(found[f"usr/lib/systemd/system/{name}.service"].read_text()
+                   for name in ("layer4-lb", "lb-kube"))
+    # Programs that the units name, the sample, and the older path of the daemon.
     for path in (*re.findall(r"^Exec\w+=/(usr/\S+)", unit, re.M), CONFIG, "usr/bin/layer4-lb"):
         assert found[path].exists(), path
     run(PROGRAM, "--check", "--config", found[CONFIG])
-    for page in ("man1/lbctl.1", "man1/lb-import.1", "man5/lb.yaml.5", "man8/layer4-lb.8"):
+    for page in ("man1/lbctl.1", "man1/lb-import.1", "man5/lb.yaml.5", "man8/layer4-lb.8",
+                 "man8/lb-kube.8"):
         assert f"usr/share/man/{page}" in found
     assert run(found["usr/bin/lb-import"], "--version").stdout.startswith("lb-import ")
     assert not re.search(r"@\w+@", unit), unit
@@ -66,6 +68,11 @@ def test_every_program_names_its_version_and_commit():
     for name in ("layer4-lb", *(p.parent.name for p in ROOT.glob("userspace/tools/*/main.c"))):
         assert re.fullmatch(rf"{name} {version} \(commit ([0-9a-f]{{12}}|unknown)\)\n",
                             run(LBCTL.with_name(name), "--version").stdout)
+
+
+def test_only_lb_kube_links_libcurl():
+    assert [name for name in ("layer4-lb", "lbctl", "lb-import", "lb-kube")
+            if "libcurl" in run("ldd", LBCTL.with_name(name)).stdout] == ["lb-kube"]
 
 
 def test_nothing_is_removed_where_nothing_is_installed(make):
