@@ -80,6 +80,14 @@ bench-heir: ## compare new connections with and without passing and an heir (BEN
 	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_heir.py --rounds $(BENCH_ROUNDS) \
 		$(BENCH_ARGS)
 
+.PHONY: bench-kube
+bench-kube: ## measure lb-kube with 1,000 Services, and compare with kube-proxy (BENCH_ARGS=--help)
+	@scripts/install-deps --test etcd-server
+	@scripts/testing/install-extras kubernetes
+	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/shape_load
+	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_kube.py --rounds $(BENCH_ROUNDS) \
+		--seconds $(BENCH_SECONDS) $(BENCH_ARGS)
+
 .PHONY: bench-docs
 bench-docs: ## measure the figures of docs/benchmarks.md and the README, and write them there
 	@scripts/install-deps --bench
