@@ -44,11 +44,9 @@ static bool listening_is_v6_only(const struct nlmsghdr *n)
 	return a && mnl_attr_get_u8(a);
 }
 
-static int listening_on_socket(const struct nlmsghdr *n, void *arg)
+static struct lb_addr listening_address(const struct inet_diag_msg *m)
 {
-	const struct inet_diag_msg *m = mnl_nlmsg_get_payload(n);
-	struct search *s = arg;
-	struct lb_addr at = {.sa.sa_family = m->idiag_family};
+	struct lb_addr at = {.in6.sin6_family = m->idiag_family};
 
 	if (m->idiag_family == AF_INET6)
 		memcpy(&at.in6.sin6_addr, m->id.idiag_src, 16);
@@ -57,6 +55,15 @@ static int listening_on_socket(const struct nlmsghdr *n, void *arg)
 	lb_addr_set_port(&at, ntohs(m->id.idiag_sport));
 	if (m->idiag_family == AF_INET6 && IN6_IS_ADDR_LINKLOCAL(&at.in6.sin6_addr))
 		at.in6.sin6_scope_id = m->id.idiag_if;
+	return at;
+}
+
+static int listening_on_socket(const struct nlmsghdr *n, void *arg)
+{
+	const struct inet_diag_msg *m = mnl_nlmsg_get_payload(n);
+	const struct lb_addr at = listening_address(m);
+	struct search *s = arg;
+
 	if (s->skips_offered && listening_is_marked(n))
 		return MNL_CB_OK;
 	if (m->idiag_family != s->addr->sa.sa_family)
@@ -67,8 +74,8 @@ static int listening_on_socket(const struct nlmsghdr *n, void *arg)
 	return MNL_CB_OK;
 }
 
-/* Looks at the sockets of <family> that have the port of <s>. Returns 0 or -errno. */
-static int listening_search(struct search *s, int family, int protocol)
+/* Hands the sockets with <port> to <fn>, or with 0 all of them. Returns 0 or -errno. */
+static int listening_dump(int family, int protocol, uint16_t port, mnl_cb_t fn, void *arg)
 {
 	LB_NETLINK_REQUEST buf[128];
 	struct nlmsghdr *n = lb_netlink_request(buf, SOCK_DIAG_BY_FAMILY, NLM_F_DUMP);
@@ -77,8 +84,42 @@ static int listening_search(struct search *s, int family, int protocol)
 	req->sdiag_family = (uint8_t)family;
 	req->sdiag_protocol = (uint8_t)protocol;
 	req->idiag_states = protocol == IPPROTO_TCP ? 1u << STATE_LISTEN : ~0u;
-	req->id.idiag_sport = htons(lb_addr_port(s->addr));
-	return lb_netlink_dump(NETLINK_SOCK_DIAG, n, listening_on_socket, NULL, s);
+	req->id.idiag_sport = htons(port);
+	return lb_netlink_dump(NETLINK_SOCK_DIAG, n, fn, NULL, arg);
+}
+
+static int listening_search(struct search *s, int family, int protocol)
+{
+	return listening_dump(family, protocol, lb_addr_port(s->addr), listening_on_socket, s);
+}
+
+struct visitor {
+	void (*fn)(void *arg, const struct lb_addr *at, uid_t uid);
+	void *arg;
+};
+
+static int listening_on_each(const struct nlmsghdr *n, void *arg)
+{
+	const struct inet_diag_msg *m = mnl_nlmsg_get_payload(n);
+	const struct lb_addr any = {.in4 = {AF_INET, m->id.idiag_sport}};
+	struct lb_addr at = listening_address(m);
+	const struct visitor *to = arg;
+
+	lb_addr_unmap(&at);
+	to->fn(to->arg, &at, m->idiag_uid);
+	if (at.sa.sa_family == AF_INET6 && lb_addr_is_any(&at) && !listening_is_v6_only(n))
+		to->fn(to->arg, &any, m->idiag_uid);
+	return MNL_CB_OK;
+}
+
+int lb_listening_each(int protocol, void (*fn)(void *arg, const struct lb_addr *at, uid_t uid),
+		      void *arg)
+{
+	struct visitor to = {fn, arg};
+
+	/* This fails where the kernel has no IPv6. */
+	(void)listening_dump(AF_INET6, protocol, 0, listening_on_each, &to);
+	return listening_dump(AF_INET, protocol, 0, listening_on_each, &to);
 }
 
 int lb_listening_find(const struct lb_addr *addr, bool *ret)

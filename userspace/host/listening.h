@@ -4,6 +4,7 @@
 #define LB_HOST_LISTENING_H
 
 #include <stdbool.h>
+#include <sys/types.h>
 
 #include "base/addr.h"
 
@@ -19,6 +20,13 @@ int lb_listening_find(const struct lb_addr *addr, bool *ret);
 int lb_listening_find_other(const struct lb_addr *addr, int protocol,
 			    bool (*is_ours)(const void *arg, const struct lb_addr *at),
 			    const void *arg, bool *ret);
+
+/*
+ * Calls <fn> for each listening TCP socket or each bound UDP socket, with its user. A socket that
+ * takes clients of both families is reported for each. 0 or -errno.
+ */
+int lb_listening_each(int protocol, void (*fn)(void *arg, const struct lb_addr *at, uid_t uid),
+		      void *arg);
 
 /*
  * Lets the next daemon bind the port of the bound UDP socket <fd> with SO_REUSEPORT, or ends that.
