@@ -55,7 +55,7 @@ VERSION := $(shell cat VERSION)
 COMMIT  := $(shell scripts/packaging/commit 2>/dev/null)
 
 PKGS := libbpf libxdp libcrypto libssl yaml-0.1 libcap-ng libmicrohttpd libmnl libcares jansson ncursesw zlib \
-	libpcre2-8
+	libpcre2-8 libcurl
 # clang 19 does not know -print-multiarch.
 ARCH := $(or $(shell $(CC) -print-multiarch 2>/dev/null),$(firstword $(subst -, ,$(shell \
 	$(CC) -dumpmachine 2>/dev/null)))-linux-gnu)

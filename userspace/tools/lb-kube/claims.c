@@ -1,0 +1,128 @@
+/* SPDX-License-Identifier: MIT */
+/* See claims.h. */
+#include "tools/lb-kube/claims.h"
+
+#define KEY_MAX (LB_ADDR_STR_MAX + 16)
+
+static bool claims_have_pool(const struct lb_kube_claims *c)
+{
+	return c->store->options->pool.count;
+}
+
+static const char *claims_key(const struct lb_kube_claims *c, const struct lb_addr *addr,
+			      const struct lb_kube_port *port, char key[KEY_MAX])
+{
+	snprintf(key, KEY_MAX, "%s %u/%s", claims_have_pool(c) ? LB_KUBE_HOST(addr) : "",
+		 port->number, lb_kube_protocol(port->udp));
+	return key;
+}
+
+/* Returns whether <owner> has <key> afterwards. */
+static bool claims_take(json_t *map, const char *key, const char *owner)
+{
+	const char *first = json_string_value(json_object_get(map, key));
+
+	if (!first)
+		json_object_set_new(map, key, json_string(owner));
+	return !first || !strcmp(first, owner);
+}
+
+static bool claims_take_address(struct lb_kube_claims *c, const struct lb_addr *addr,
+				const char *namespace)
+{
+	return lb_kube_pool_has(&c->store->options->pool, addr) &&
+	       claims_take(c->addresses, LB_KUBE_HOST(addr), namespace);
+}
+
+static void claims_take_ports(struct lb_kube_claims *c, const struct lb_kube_service *s,
+			      const json_t *entry)
+{
+	const struct lb_addr addr = lb_kube_ip(lb_kube_text(entry, "ip"));
+	char key[KEY_MAX];
+	const json_t *p;
+
+	if (claims_have_pool(c) && !claims_take_address(c, &addr, s->namespace))
+		return;
+	lb_kube_each (p, json_object_get(entry, "ports")) {
+		const struct lb_kube_port port = {.number = lb_kube_port(p, "port"),
+						  .udp = lb_kube_is(p, "protocol", "UDP")};
+
+		claims_take(c->ports, claims_key(c, &addr, &port, key), s->key);
+	}
+}
+
+/* The addresses of the nodes all have the same ports. */
+void lb_kube_claims_add(struct lb_kube_claims *c, const struct lb_kube_service *s,
+			const json_t *ingress)
+{
+	for (int i = 0; i < (claims_have_pool(c) ? LB_KUBE_FAMILIES : 1); i++)
+		claims_take_ports(c, s, json_array_get(ingress, i));
+}
+
+struct lb_kube_claims lb_kube_claims_read(const struct lb_kube_store *store)
+{
+	struct lb_kube_claims c = {store, json_object(), json_object(), json_object()};
+	const json_t *value, *entry;
+	const char *key;
+
+	json_object_foreach (store->members, key, value)
+		for (int f = 0; f < LB_KUBE_FAMILIES; f++) {
+			const struct lb_addr addr = lb_kube_member_address(value, f);
+
+			claims_take(c.hosts, LB_KUBE_HOST(&addr), "");
+			claims_take_address(&c, &addr, "");
+		}
+	for (size_t i = 0; i < store->count; i++)
+		lb_kube_claims_add(&c, store->services[i],
+				   lb_kube_service_ingress(store->services[i]));
+	json_object_foreach (store->foreign, key, value)
+		lb_kube_each (entry, value) {
+			const struct lb_addr addr = lb_kube_ip(lb_kube_text(entry, "ip"));
+
+			claims_take_address(&c, &addr, "");
+		}
+	return c;
+}
+
+void lb_kube_claims_free(struct lb_kube_claims *c)
+{
+	json_decref(c->addresses);
+	json_decref(c->ports);
+	json_decref(c->hosts);
+}
+
+const char *lb_kube_claims_namespace(const struct lb_kube_claims *c, const struct lb_addr *addr)
+{
+	return json_string_value(json_object_get(c->addresses, LB_KUBE_HOST(addr)));
+}
+
+const char *lb_kube_claims_owner(const struct lb_kube_claims *c, const struct lb_addr *addr,
+				 const struct lb_kube_port *port)
+{
+	char key[KEY_MAX];
+
+	return json_string_value(json_object_get(c->ports, claims_key(c, addr, port, key)));
+}
+
+bool lb_kube_claims_lead_back(const struct lb_kube_claims *c, const struct lb_addr *addr, bool udp)
+{
+	const struct lb_kube_port port = {.number = lb_addr_port(addr), .udp = udp};
+
+	if (claims_have_pool(c))
+		return lb_kube_pool_has(&c->store->options->pool, addr);
+	return lb_kube_claims_owner(c, addr, &port) &&
+	       json_object_get(c->hosts, LB_KUBE_HOST(addr));
+}
+
+struct lb_addr lb_kube_claimed_address(const struct lb_kube_service *s, int family)
+{
+	const json_t *entry;
+
+	lb_kube_each (entry, lb_kube_service_ingress(s)) {
+		const struct lb_addr addr = lb_kube_ip(lb_kube_text(entry, "ip"));
+
+		if (addr.sa.sa_family && lb_kube_family(&addr) == family)
+			return addr;
+	}
+	return lb_kube_ip(NULL);
+}

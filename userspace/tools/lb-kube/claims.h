@@ -1,0 +1,36 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Which Service has which address and port, as the lists `ingress` in their status say. That is the
+ * only record. If two lists contradict each other, the older Service wins. Without a pool, a port
+ * is claimed on all addresses. Pure.
+ */
+#ifndef LB_TOOLS_KUBE_CLAIMS_H
+#define LB_TOOLS_KUBE_CLAIMS_H
+
+#include "tools/lb-kube/store.h"
+
+struct lb_kube_claims {
+	const struct lb_kube_store *store;
+	json_t *addresses; /* of the pool -> namespace; "": a member or a foreign Service has it */
+	json_t *ports;     /* -> key of a Service */
+	json_t *hosts;     /* the set of the members' addresses */
+};
+
+struct lb_kube_claims lb_kube_claims_read(const struct lb_kube_store *store);
+void lb_kube_claims_free(struct lb_kube_claims *c);
+/* Gives <s> all of <ingress> that is still free. */
+void lb_kube_claims_add(struct lb_kube_claims *c, const struct lb_kube_service *s,
+			const json_t *ingress);
+
+/* The namespace that has <addr>; NULL: it is free. */
+const char *lb_kube_claims_namespace(const struct lb_kube_claims *c, const struct lb_addr *addr);
+/* The key of the Service that has <port> at <addr>; NULL: it is free. */
+const char *lb_kube_claims_owner(const struct lb_kube_claims *c, const struct lb_addr *addr,
+				 const struct lb_kube_port *port);
+/* Whether a connection to <addr> and its port would arrive at one of the load balancers. */
+bool lb_kube_claims_lead_back(const struct lb_kube_claims *c, const struct lb_addr *addr, bool udp);
+
+/* The first address of <family> in the status of <s>. It has no family if there is none. */
+struct lb_addr lb_kube_claimed_address(const struct lb_kube_service *s, int family);
+
+#endif

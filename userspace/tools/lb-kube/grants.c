@@ -1,0 +1,209 @@
+/* SPDX-License-Identifier: MIT */
+/* See grants.h. Messages must not name a Service of another namespace. */
+#include "tools/lb-kube/grants.h"
+
+#include "tools/lb-kube/claims.h"
+#include "tools/lb-kube/endpoints.h"
+
+#define grants_complain(s, ...) lb_kube_complain(s, LB_KUBE_STEP_GRANTS, __VA_ARGS__)
+
+struct grants {
+	const struct lb_kube_store *store;
+	struct lb_kube_claims claims;
+	struct lb_kube_pool_cursor unused[LB_KUBE_FAMILIES];
+	struct lb_kube_endpoints hosts; /* the addresses of the members that are ready */
+	bool pools_differ;              /* between the members, as during an update */
+};
+
+static bool grants_is_available(const struct grants *g, const struct lb_kube_service *s,
+				const struct lb_addr *addr, const struct lb_kube_port *port)
+{
+	return !strcmp(lb_kube_claims_owner(&g->claims, addr, port) ?: s->key, s->key);
+}
+
+/* Returns the list `ports` for <addr>; NULL: it would be empty. */
+static json_t *grants_ports(const struct grants *g, struct lb_kube_service *s,
+			    const struct lb_addr *addr)
+{
+	json_auto_t *ports = json_array();
+
+	for (size_t i = 0; i < s->ports_count; i++) {
+		const struct lb_kube_port *p = &s->ports[i];
+		const char *protocol = lb_kube_protocol(p->udp);
+
+		if (grants_is_available(g, s, addr, p))
+			json_array_append_new(ports, json_pack("{s:i,s:s}", "port", p->number,
+							       "protocol", protocol));
+		else
+			grants_complain(s, "PortUnavailable", "another Service has port %u/%s",
+					p->number, protocol);
+	}
+	return json_array_size(ports) ? LB_TAKE_PTR(ports) : NULL;
+}
+
+/* With the default ipMode, kube-proxy would take the clients before the daemon sees them. */
+static void grants_list(json_t *ingress, const struct lb_addr *addr, json_t *ports)
+{
+	json_array_append_new(ingress, json_pack("{s:s,s:s,s:O*}", "ip", LB_KUBE_HOST(addr),
+						 "ipMode", "Proxy", "ports", ports));
+}
+
+/* --- addresses of the pool -------------------------------------------------------------------- */
+
+/* Why <s> cannot have <addr>; NULL: it can. */
+static const char *grants_obstacle(const struct grants *g, const struct lb_kube_service *s,
+				   const struct lb_addr *addr)
+{
+	if (!lb_kube_pool_has(&g->store->options->pool, addr))
+		return "it is not in the pool";
+	if (strcmp(lb_kube_claims_namespace(&g->claims, addr) ?: s->namespace, s->namespace))
+		return "it is in use elsewhere";
+	for (size_t i = 0; i < s->ports_count; i++)
+		if (grants_is_available(g, s, addr, &s->ports[i]))
+			return NULL;
+	return s->ports_count ? "another Service has the same ports there" : NULL;
+}
+
+static bool grants_choose(struct grants *g, struct lb_kube_service *s, int family,
+			  struct lb_addr *ret)
+{
+	const bool asks = s->requested[family].sa.sa_family;
+
+	if (asks) {
+		const char *obstacle = grants_obstacle(g, s, &s->requested[family]);
+
+		*ret = s->requested[family];
+		if (!obstacle)
+			return true;
+		grants_complain(s, "NoAddress", "%s is not available: %s", LB_KUBE_HOST(ret),
+				obstacle);
+	}
+	*ret = lb_kube_claimed_address(s, family);
+	if (!grants_obstacle(g, s, ret))
+		return true;
+	if (asks || !s->ports_count)
+		return false;
+	while (lb_kube_pool_next(&g->store->options->pool, family, &g->unused[family])) {
+		*ret = g->unused[family].addr;
+		if (!lb_kube_claims_namespace(&g->claims, ret))
+			return true;
+	}
+	grants_complain(s, "NoAddress", "the pool has no free IPv%d address", family ? 6 : 4);
+	return false;
+}
+
+static void grants_from_pool(struct grants *g, struct lb_kube_service *s, int family,
+			     json_t *ingress)
+{
+	struct lb_addr addr;
+
+	if (grants_choose(g, s, family, &addr)) {
+		json_auto_t *ports = grants_ports(g, s, &addr);
+
+		grants_list(ingress, &addr, ports);
+	}
+}
+
+/* --- addresses of the nodes ------------------------------------------------------------------- */
+
+/* Returns whether it has listed an address. */
+static bool grants_list_hosts(const struct grants *g, const struct lb_kube_endpoints *pods,
+			      int family, json_t *ports, json_t *ingress)
+{
+	const size_t before = json_array_size(ingress);
+
+	for (size_t i = 0; i < g->hosts.count; i++) {
+		const struct lb_kube_endpoint *host = &g->hosts.all[i];
+
+		if (lb_kube_family(&host->addr) == family &&
+		    lb_kube_endpoints_role(pods, host->node) == LB_KUBE_ROLE_ATTRACT)
+			grants_list(ingress, &host->addr, ports);
+	}
+	return json_array_size(ingress) > before;
+}
+
+/* If no host has a pod, all are listed, because an empty list would give up the ports. */
+static void grants_from_hosts(struct grants *g, struct lb_kube_service *s, int family,
+			      json_t *ingress)
+{
+	LB_AUTO(lb_kube_endpoints_free) struct lb_kube_endpoints pods = {0};
+	json_auto_t *ports = grants_ports(g, s, NULL);
+
+	if (s->local)
+		pods = lb_kube_endpoints_of(g->store, s, NULL, family);
+	if (ports && !grants_list_hosts(g, &pods, family, ports, ingress) &&
+	    !grants_list_hosts(g, &(struct lb_kube_endpoints){0}, family, ports, ingress))
+		grants_complain(s, "NoAddress", "no load balancer has an IPv%d address",
+				family ? 6 : 4);
+}
+
+static void grants_read_members(struct grants *g)
+{
+	const json_t *member;
+	const char *name;
+
+	json_object_foreach (g->store->members, name, member) {
+		g->pools_differ |=
+			!lb_kube_is(member, LB_KUBE_MEMBER_POOL, g->store->options->pool_text);
+		for (int f = 0; f < LB_KUBE_FAMILIES; f++) {
+			const struct lb_kube_endpoint host = {
+				lb_kube_member_address(member, f), LB_KUBE_READY,
+				lb_kube_text(member, LB_KUBE_MEMBER_NODE), name};
+
+			if (host.addr.sa.sa_family &&
+			    lb_kube_is(member, LB_KUBE_MEMBER_READY, "true"))
+				LB_KUBE_APPEND(g->hosts.all, g->hosts.count, host);
+		}
+	}
+	lb_kube_endpoints_select(&g->hosts, "");
+}
+
+/* --- all Services ----------------------------------------------------------------------------- */
+
+/* Whether <s> has an address that only the pool of another member may explain. */
+static bool grants_is_disputed(const struct grants *g, const struct lb_kube_service *s)
+{
+	for (int f = 0; f < LB_KUBE_FAMILIES && g->pools_differ; f++) {
+		const struct lb_addr addr = lb_kube_claimed_address(s, f);
+
+		if (addr.sa.sa_family && !lb_kube_pool_has(&g->store->options->pool, &addr))
+			return true;
+	}
+	return false;
+}
+
+static void grants_decide_one(struct grants *g, struct lb_kube_service *s)
+{
+	const bool pool = g->store->options->pool.count;
+	json_auto_t *ingress = json_array();
+
+	if (s->promise || grants_is_disputed(g, s) || (!pool && !g->hosts.count))
+		return;
+	json_object_clear(s->problems[LB_KUBE_STEP_GRANTS]);
+	for (int f = 0; f < LB_KUBE_FAMILIES; f++)
+		if (s->families[f])
+			(pool ? grants_from_pool : grants_from_hosts)(g, s, f, ingress);
+	if (json_equal(ingress, lb_kube_service_ingress(s)))
+		return;
+	lb_kube_claims_add(&g->claims, s, ingress);
+	s->promise = LB_TAKE_PTR(ingress);
+}
+
+/* Services that ask for certain addresses come first, so that others do not get those by chance. */
+void lb_kube_grants_decide(struct lb_kube_store *store)
+{
+	struct grants g = {store, lb_kube_claims_read(store)};
+
+	grants_read_members(&g);
+	for (size_t i = 0; i < store->count; i++)
+		lb_kube_claims_add(&g.claims, store->services[i], store->services[i]->promise);
+	for (int asks = 1; asks >= 0; asks--)
+		for (size_t i = 0; i < store->count; i++) {
+			struct lb_kube_service *s = store->services[i];
+
+			if ((s->requested[0].sa.sa_family || s->requested[1].sa.sa_family) == asks)
+				grants_decide_one(&g, s);
+		}
+	lb_kube_endpoints_free(&g.hosts);
+	lb_kube_claims_free(&g.claims);
+}

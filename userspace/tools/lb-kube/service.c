@@ -1,0 +1,234 @@
+/* SPDX-License-Identifier: MIT */
+/* See service.h. A field that is wrong must never admit more clients than its author has meant. */
+#include "tools/lb-kube/service.h"
+
+#include <stdarg.h>
+
+#include "config/prefix.h"
+#include "tools/lb-kube/annotations.h"
+
+#define PROBLEMS_MAX 8
+#define AFFINITY_S   10800 /* the default of Kubernetes */
+#define OLD_RANGES   "service.beta.kubernetes.io/load-balancer-source-ranges"
+
+#define service_complain(s, ...) lb_kube_complain(s, LB_KUBE_STEP_SPEC, __VA_ARGS__)
+
+void lb_kube_complain(struct lb_kube_service *s, enum lb_kube_step step, const char *reason,
+		      const char *fmt, ...)
+{
+	char message[512];
+	va_list args;
+
+	if (json_object_size(s->problems[step]) == PROBLEMS_MAX)
+		return;
+	va_start(args, fmt);
+	vsnprintf(message, sizeof(message), fmt, args);
+	va_end(args);
+	for (char *at = message; *at; at++)
+		if (*at < ' ' || *at > '~')
+			*at = '?';
+	json_object_set_new(s->problems[step], message, json_string(reason));
+}
+
+json_t *lb_kube_service_reduce(const struct lb_kube_options *o, const json_t *object)
+{
+	json_t *ingress = lb_kube_at(object, "status.loadBalancer.ingress"), *kept, *value;
+	const json_t *metadata = json_object_get(object, "metadata");
+	const char *key;
+
+	if (!lb_kube_is(object, "spec.type", "LoadBalancer"))
+		return NULL;
+	if (!lb_kube_is(object, "spec.loadBalancerClass", o->class))
+		return ingress ? json_pack("{s:O}", "ingress", ingress) : NULL;
+	kept = json_pack("{s:O,s:o,s:s,s:s,s:s,s:s,s:s}", "spec", json_object_get(object, "spec"),
+			 "ingress", json_incref(ingress) ?: json_array(), "namespace",
+			 lb_kube_text(metadata, "namespace"), "name",
+			 lb_kube_text(metadata, "name"), "uid", lb_kube_text(metadata, "uid"),
+			 "version", lb_kube_text(metadata, "resourceVersion"), "created",
+			 lb_kube_text(metadata, "creationTimestamp"));
+	json_object_foreach (json_object_get(metadata, "annotations"), key, value) {
+		if (!strncmp(key, LB_KUBE_PREFIX, strlen(LB_KUBE_PREFIX)))
+			json_object_set(lb_kube_child(kept, "annotations"),
+					key + strlen(LB_KUBE_PREFIX), value);
+		else if (!strcmp(key, OLD_RANGES))
+			json_object_set(kept, "ranges", value);
+	}
+	return kept;
+}
+
+static bool service_add_ranges(struct lb_kube_service *s, const char *list)
+{
+	json_auto_t *words = lb_kube_words(list);
+	const json_t *word;
+
+	lb_kube_each (word, words) {
+		char text[LB_PREFIX_STR_MAX];
+		struct lb_prefix prefix;
+
+		if (lb_prefix_parse(json_string_value(word), &prefix)) {
+			service_complain(s, "InvalidService",
+					 "all ports are closed, because the source range \"%.64s\" "
+					 "is no prefix",
+					 json_string_value(word));
+			return false;
+		}
+		for (int f = 0; f < LB_KUBE_FAMILIES; f++)
+			s->ranges[f] = s->ranges[f] ?: json_array();
+		json_array_append_new(s->ranges[prefix.family == AF_INET6],
+				      json_string(lb_prefix_format(&prefix, text)));
+	}
+	return true;
+}
+
+static bool service_read_ranges(struct lb_kube_service *s)
+{
+	const json_t *range;
+
+	lb_kube_each (range, lb_kube_at(s->object, "spec.loadBalancerSourceRanges"))
+		if (!service_add_ranges(s, json_string_value(range) ?: "?"))
+			return false;
+	return s->ranges[0] || service_add_ranges(s, lb_kube_text(s->object, "ranges"));
+}
+
+static void service_read_addresses(struct lb_kube_service *s, const struct lb_kube_options *o)
+{
+	const char *list = lb_kube_text(s->object, "annotations." LB_KUBE_ADDRESSES);
+	const char *field = *list ? LB_KUBE_PREFIX LB_KUBE_ADDRESSES : "loadBalancerIP";
+	const char *reason = *list ? "InvalidAnnotation" : "InvalidService", *problem = NULL;
+	const json_t *family;
+
+	lb_kube_each (family, lb_kube_at(s->object, "spec.ipFamilies"))
+		s->families[!strcmp(json_string_value(family) ?: "", "IPv6")] = true;
+	if (!*list)
+		list = lb_kube_text(s->object, "spec.loadBalancerIP");
+	if (*list && !o->pool.count)
+		problem = "the load balancer has no pool";
+	else if (!lb_kube_ips(list, s->requested))
+		problem = "expected an address of the pool, or one of each family";
+	for (int f = 0; f < LB_KUBE_FAMILIES; f++)
+		if (s->requested[f].sa.sa_family && !s->families[f])
+			problem = "it has an address whose family is not in ipFamilies";
+	if (problem) {
+		service_complain(s, reason, "%s is ignored: %s", field, problem);
+		memset(s->requested, 0, sizeof(s->requested));
+	}
+}
+
+static void service_read_port(struct lb_kube_service *s, const struct lb_kube_options *o,
+			      const json_t *spec)
+{
+	const char *protocol = lb_kube_text(spec, "protocol");
+	const struct lb_kube_port port = {lb_kube_text(spec, "name"), lb_kube_port(spec, "port"),
+					  lb_kube_port(spec, "nodePort"), !strcmp(protocol, "UDP")};
+
+	if (strcmp(protocol, lb_kube_protocol(port.udp)) || !port.number)
+		service_complain(s, "InvalidService",
+				 "port %u/%s is not served: only TCP and UDP work", port.number,
+				 protocol);
+	else if (lb_port_set_has(&o->reserved, port.number))
+		service_complain(s, "PortUnavailable", "port %u/%s is reserved for the nodes",
+				 port.number, protocol);
+	else if (o->node_ports && !port.node_port)
+		service_complain(s, "InvalidService",
+				 "port %u/%s needs a nodePort: set allocateLoadBalancerNodePorts",
+				 port.number, protocol);
+	else if (s->ports_count == LB_KUBE_PORTS_MAX)
+		service_complain(s, "TooLarge", "only the first %u ports are served",
+				 LB_KUBE_PORTS_MAX);
+	else
+		LB_KUBE_APPEND(s->ports, s->ports_count, port);
+}
+
+static json_t *service_read_settings(struct lb_kube_service *s, bool udp)
+{
+	json_int_t seconds = json_integer_value(
+		lb_kube_at(s->object, "spec.sessionAffinityConfig.clientIP.timeoutSeconds"));
+	json_t *settings = lb_kube_annotations_read(s, udp);
+
+	if (settings && lb_kube_is(s->object, "spec.sessionAffinity", "ClientIP"))
+		json_object_set_new(settings, "sticky",
+				    json_pack("{s:o,s:i}", "ttl_ms",
+					      json_sprintf("%llds", seconds ?: AFFINITY_S),
+					      "ipv6_prefix", 128));
+	return settings;
+}
+
+static void service_forget(struct lb_kube_service *s)
+{
+	for (int i = 0; i < 2; i++) {
+		lb_kube_replace(&s->ranges[i], NULL);
+		lb_kube_replace(&s->settings[i], NULL);
+	}
+	memset(s->families, 0, sizeof(s->families));
+	memset(s->requested, 0, sizeof(s->requested));
+	lb_kube_replace(&s->promise, NULL);
+	json_object_clear(s->problems[LB_KUBE_STEP_SPEC]);
+	s->ports_count = 0;
+	s->write_ms = 0;
+}
+
+void lb_kube_service_read(struct lb_kube_service *s, const struct lb_kube_options *o,
+			  json_t *object)
+{
+	bool is_read[2] = {false, false};
+	const json_t *port;
+
+	service_forget(s);
+	lb_kube_replace(&s->object, json_incref(object));
+	s->namespace = lb_kube_text(object, "namespace");
+	s->name = lb_kube_text(object, "name");
+	s->local = lb_kube_is(object, "spec.externalTrafficPolicy", "Local");
+	s->outdated = true;
+	service_read_addresses(s, o);
+	lb_kube_each (port, lb_kube_at(object, "spec.ports"))
+		service_read_port(s, o, port);
+	if (!service_read_ranges(s))
+		return;
+	for (size_t i = 0; i < s->ports_count; i++) {
+		const bool udp = s->ports[i].udp;
+
+		if (!is_read[udp])
+			s->settings[udp] = service_read_settings(s, udp);
+		is_read[udp] = true;
+		if (s->ports[i].node_port && !o->node_ports &&
+		    (s->ranges[0] || json_object_get(s->settings[udp], "proxy_protocol")))
+			service_complain(s, "NodePortsOpen",
+					 "clients of the node ports bypass source ranges and PROXY "
+					 "header: set allocateLoadBalancerNodePorts to false, and "
+					 "remove each nodePort");
+	}
+	lb_kube_annotations_check_names(s, is_read);
+}
+
+struct lb_kube_service *lb_kube_service_new(const char *key)
+{
+	struct lb_kube_service *s = lb_kube_must(calloc(1, sizeof(*s)));
+
+	s->key = lb_kube_format("%s", key);
+	s->blocked = json_object();
+	s->reported = json_object();
+	for (int step = 0; step < LB_KUBE_STEPS; step++)
+		s->problems[step] = json_object();
+	return s;
+}
+
+void lb_kube_service_drop_rules(struct lb_kube_service *s)
+{
+	while (s->rules_count)
+		free(s->rules[--s->rules_count].text);
+}
+
+void lb_kube_service_free(struct lb_kube_service *s)
+{
+	service_forget(s);
+	lb_kube_service_drop_rules(s);
+	for (int step = 0; step < LB_KUBE_STEPS; step++)
+		json_decref(s->problems[step]);
+	json_decref(s->blocked);
+	json_decref(s->reported);
+	json_decref(s->object);
+	free(s->rules);
+	free(s->ports);
+	free(s->key);
+	free(s);
+}

@@ -1,0 +1,94 @@
+/* SPDX-License-Identifier: MIT */
+/* One Service of our class: what its author asks for, and what has become of that. Pure. */
+#ifndef LB_TOOLS_KUBE_SERVICE_H
+#define LB_TOOLS_KUBE_SERVICE_H
+
+#include "tools/lb-kube/options.h"
+
+#define LB_KUBE_PORTS_MAX     1024u /* of one Service */
+#define LB_KUBE_RULE_NAME_MAX 128
+
+/* The step that has found a problem. Each step forgets its problems when it runs again. */
+enum lb_kube_step {
+	LB_KUBE_STEP_SPEC,
+	LB_KUBE_STEP_GRANTS,
+	LB_KUBE_STEP_RULES,
+	LB_KUBE_STEP_HOST, /* each host reports these, and only the writer the others */
+	LB_KUBE_STEPS,
+};
+
+struct lb_kube_port {
+	const char *name;
+	uint16_t number, node_port;
+	bool udp;
+};
+
+/* What this host is to do for an address. A later value does more. */
+enum lb_kube_role {
+	LB_KUBE_ROLE_NONE,    /* even this host's own clients have to go to another node */
+	LB_KUBE_ROLE_HOLD,    /* it has the address, for open connections */
+	LB_KUBE_ROLE_ATTRACT, /* it also gets new clients */
+};
+
+struct lb_kube_rule {
+	char name[LB_KUBE_RULE_NAME_MAX + 1];
+	struct lb_addr listen;
+	bool udp;
+	enum lb_kube_role role;
+	char *text;    /* one line of JSON */
+	size_t values; /* how many nodes of YAML that is */
+	bool left_out; /* of the output */
+};
+
+struct lb_kube_service {
+	char *key;      /* "NAMESPACE/NAME" */
+	json_t *object; /* owns the strings below */
+	const char *namespace, *name;
+	struct lb_kube_port *ports; /* those that can be served */
+	size_t ports_count;
+	bool families[LB_KUBE_FAMILIES];
+	struct lb_addr requested[LB_KUBE_FAMILIES];
+	json_t *ranges[LB_KUBE_FAMILIES]; /* the clients that may connect; NULL: all */
+	json_t *settings[2];              /* keys of its rules, by <udp>; NULL: no port may open */
+	bool local;                       /* externalTrafficPolicy */
+
+	/* The list `ingress` that the writer gives to this version of <object>; NULL: none. */
+	json_t *promise;
+	uint64_t write_ms; /* when that is to be sent */
+
+	struct lb_kube_rule *rules;
+	size_t rules_count;
+	bool outdated;   /* the rules have to be built again */
+	json_t *blocked; /* see blocks.h */
+
+	json_t *problems[LB_KUBE_STEPS]; /* message -> reason */
+	json_t *reported;                /* message -> time of its Event */
+};
+
+/*
+ * Returns what is kept of a Service. One of another class has only its status; NULL: not even that.
+ */
+json_t *lb_kube_service_reduce(const struct lb_kube_options *o, const json_t *object);
+
+struct lb_kube_service *lb_kube_service_new(const char *key);
+/* Reads a new version of the reduced <object>. */
+void lb_kube_service_read(struct lb_kube_service *s, const struct lb_kube_options *o,
+			  json_t *object);
+void lb_kube_service_drop_rules(struct lb_kube_service *s);
+void lb_kube_service_free(struct lb_kube_service *s);
+
+/* Notes a problem for an Event. Only the first ones of each step are kept. */
+void lb_kube_complain(struct lb_kube_service *s, enum lb_kube_step step, const char *reason,
+		      const char *fmt, ...) __attribute__((format(printf, 4, 5)));
+
+static inline json_t *lb_kube_service_ingress(const struct lb_kube_service *s)
+{
+	return json_object_get(s->object, "ingress");
+}
+
+static inline const char *lb_kube_protocol(bool udp)
+{
+	return udp ? "UDP" : "TCP";
+}
+
+#endif
