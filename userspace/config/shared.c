@@ -32,6 +32,14 @@ bool lb_config_listens_at(const struct lb_rule_config *rule, const struct lb_add
 	return false;
 }
 
+bool lb_config_any_listens_at(const struct lb_config *config, const struct lb_addr *host)
+{
+	for (size_t i = 0; i < config->rules_count; i++)
+		if (lb_config_listens_at(&config->rules[i], host))
+			return true;
+	return false;
+}
+
 bool lb_config_listens_at_shared(const struct lb_config *config, const struct lb_rule_config *rule)
 {
 	for (size_t i = 0; config->cluster.enabled && i < config->cluster.addresses_count; i++)

@@ -19,7 +19,9 @@ static inline bool lb_config_has_heir(const struct lb_config *config)
 bool lb_config_is_shared(const struct lb_config *config, const struct lb_addr *addr);
 /* Whether <rule>, or the rule of this SNI route, has clients at some port of <host>. */
 bool lb_config_listens_at(const struct lb_rule_config *rule, const struct lb_addr *host);
-/* The same for any shared address. */
+/* The same for any rule. */
+bool lb_config_any_listens_at(const struct lb_config *config, const struct lb_addr *host);
+/* The same for one rule and any shared address. */
 bool lb_config_listens_at_shared(const struct lb_config *config, const struct lb_rule_config *rule);
 
 /*

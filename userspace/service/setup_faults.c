@@ -22,6 +22,8 @@
 /* Two VRRP masters find each other within an interval, and a node takes its address in three. */
 #define TWO_HOLDERS_S 5u
 #define AWAY_S        20u
+/* A program may add a shared address just after the daemon has begun to listen there. */
+#define NOT_ON_LO_S 2u
 
 struct search {
 	const struct lb_setup_host *host;
@@ -238,7 +240,7 @@ static void faults_check_shared(const struct search *s, const struct lb_addr *ad
 	lb_addr_format_host(addr, text);
 	if (!a && !faults_has_local_route(s, addr)) {
 		(void)snprintf(remedy, sizeof(remedy), "ip address add %s/%u dev lo", text, bits);
-		faults_add(s, remedy,
+		faults_add(&(struct search){s->host, s->found, NOT_ON_LO_S}, remedy,
 			   "the shared address %s is not on lo, so this node's connections "
 			   "hang when the address moves to another node",
 			   text);

@@ -58,19 +58,16 @@ static void cluster_complain_address(const struct check *c, enum lb_config_sever
 static void cluster_check_address(const struct check *c, size_t i)
 {
 	const struct lb_addr *all = c->config->cluster.addresses;
-	size_t first = 0, rule = 0;
+	size_t first = 0;
 
 	while (!lb_addr_equal(&all[first], &all[i]))
 		first++;
-	while (rule < c->config->rules_count &&
-	       !lb_config_listens_at(&c->config->rules[rule], &all[i]))
-		rule++;
 	if (lb_addr_is_loopback(&all[i]))
 		cluster_complain_address(c, LB_CONFIG_ERROR, i,
 					 "is a loopback address, which nodes cannot share");
 	else if (first < i)
 		cluster_complain_address(c, LB_CONFIG_ERROR, i, "is listed before");
-	else if (rule == c->config->rules_count)
+	else if (!lb_config_any_listens_at(c->config, &all[i]))
 		cluster_complain_address(c, LB_CONFIG_WARNING, i,
 					 "has no effect, because no rule listens on it");
 }

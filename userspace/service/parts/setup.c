@@ -67,7 +67,9 @@ static void setup_configure(struct lb_setup *u, const struct lb_service *s)
 
 	needs->shared_count = needs->sources_count = 0;
 	for (size_t i = 0; i < cluster->addresses_count; i++)
-		(void)LB_ARRAY_APPEND(needs->shared, needs->shared_count, cluster->addresses[i]);
+		if (lb_config_any_listens_at(s->config, &cluster->addresses[i]))
+			(void)LB_ARRAY_APPEND(needs->shared, needs->shared_count,
+					      cluster->addresses[i]);
 	for (size_t i = 0; cluster->heir && i < lb_config_all_count(s->config); i++)
 		if (lb_config_listens_at_shared(s->config, lb_config_all_at(s->config, i)))
 			setup_add_sources_of(needs, lb_config_all_at(s->config, i));
@@ -244,8 +246,8 @@ static void setup_reloaded(struct lb_service *s)
 		return;
 	lb_thread_pause(&s->host);
 	setup_configure(s->setup, s);
+	/* Only the ticks look, because each look uses up a second of grace. */
 	s->setup->stale = true;
-	setup_look(s, 0);
 	lb_thread_resume(&s->host);
 }
 
