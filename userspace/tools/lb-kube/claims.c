@@ -47,7 +47,8 @@ static void claims_take_ports(struct lb_kube_claims *c, const struct lb_kube_ser
 		const struct lb_kube_port port = {.number = lb_kube_port(p, "port"),
 						  .udp = lb_kube_is(p, "protocol", "UDP")};
 
-		claims_take(c->ports, claims_key(c, &addr, &port, key), s->key);
+		if (!claims_take(c->ports, claims_key(c, &addr, &port, key), s->key))
+			claims_take(lb_kube_child(c->doubles, s->key), LB_KUBE_HOST(&addr), "");
 	}
 }
 
@@ -61,7 +62,8 @@ void lb_kube_claims_add(struct lb_kube_claims *c, const struct lb_kube_service *
 
 struct lb_kube_claims lb_kube_claims_read(const struct lb_kube_store *store)
 {
-	struct lb_kube_claims c = {store, json_object(), json_object(), json_object()};
+	struct lb_kube_claims c = {store, json_object(), json_object(), json_object(),
+				   json_object()};
 	const json_t *value, *entry;
 	const char *key;
 
@@ -88,6 +90,7 @@ void lb_kube_claims_free(struct lb_kube_claims *c)
 {
 	json_decref(c->addresses);
 	json_decref(c->ports);
+	json_decref(c->doubles);
 	json_decref(c->hosts);
 }
 
@@ -102,6 +105,12 @@ const char *lb_kube_claims_owner(const struct lb_kube_claims *c, const struct lb
 	char key[KEY_MAX];
 
 	return json_string_value(json_object_get(c->ports, claims_key(c, addr, port, key)));
+}
+
+bool lb_kube_claims_is_double(const struct lb_kube_claims *c, const struct lb_kube_service *s,
+			      const struct lb_addr *addr)
+{
+	return json_object_get(json_object_get(c->doubles, s->key), LB_KUBE_HOST(addr));
 }
 
 bool lb_kube_claims_lead_back(const struct lb_kube_claims *c, const struct lb_addr *addr, bool udp)

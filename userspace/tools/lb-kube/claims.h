@@ -13,7 +13,8 @@ struct lb_kube_claims {
 	const struct lb_kube_store *store;
 	json_t *addresses; /* of the pool -> namespace; "": a member or a foreign Service has it */
 	json_t *ports;     /* -> key of a Service */
-	json_t *hosts;     /* the set of the members' addresses */
+	json_t *doubles; /* key of a Service -> set of addresses where another has one of its ports */
+	json_t *hosts;   /* the set of the members' addresses */
 };
 
 struct lb_kube_claims lb_kube_claims_read(const struct lb_kube_store *store);
@@ -27,6 +28,9 @@ const char *lb_kube_claims_namespace(const struct lb_kube_claims *c, const struc
 /* The key of the Service that has <port> at <addr>; NULL: it is free. */
 const char *lb_kube_claims_owner(const struct lb_kube_claims *c, const struct lb_addr *addr,
 				 const struct lb_kube_port *port);
+/* Whether the status of <s> has a port at <addr> that an older Service has too. */
+bool lb_kube_claims_is_double(const struct lb_kube_claims *c, const struct lb_kube_service *s,
+			      const struct lb_addr *addr);
 /* Whether a connection to <addr> and its port would arrive at one of the load balancers. */
 bool lb_kube_claims_lead_back(const struct lb_kube_claims *c, const struct lb_addr *addr, bool udp);
 

@@ -58,10 +58,20 @@ static const char *grants_obstacle(const struct grants *g, const struct lb_kube_
 		return "it is not in the pool";
 	if (strcmp(lb_kube_claims_namespace(&g->claims, addr) ?: s->namespace, s->namespace))
 		return "it is in use elsewhere";
+	return NULL;
+}
+
+/* The same for an address that it asks for. */
+static const char *grants_obstacle_to_move(const struct grants *g, const struct lb_kube_service *s,
+					   const struct lb_addr *addr)
+{
+	bool has_port = !s->ports_count;
+
 	for (size_t i = 0; i < s->ports_count; i++)
-		if (grants_is_available(g, s, addr, &s->ports[i]))
-			return NULL;
-	return s->ports_count ? "another Service has the same ports there" : NULL;
+		has_port |= grants_is_available(g, s, addr, &s->ports[i]);
+	return grants_obstacle(g, s, addr)
+		       ?: has_port ? NULL
+				   : "another Service has the same ports there";
 }
 
 static bool grants_choose(struct grants *g, struct lb_kube_service *s, int family,
@@ -70,7 +80,7 @@ static bool grants_choose(struct grants *g, struct lb_kube_service *s, int famil
 	const bool asks = s->requested[family].sa.sa_family;
 
 	if (asks) {
-		const char *obstacle = grants_obstacle(g, s, &s->requested[family]);
+		const char *obstacle = grants_obstacle_to_move(g, s, &s->requested[family]);
 
 		*ret = s->requested[family];
 		if (!obstacle)
@@ -79,7 +89,7 @@ static bool grants_choose(struct grants *g, struct lb_kube_service *s, int famil
 				obstacle);
 	}
 	*ret = lb_kube_claimed_address(s, family);
-	if (!grants_obstacle(g, s, ret))
+	if (!grants_obstacle(g, s, ret) && !lb_kube_claims_is_double(&g->claims, s, ret))
 		return true;
 	if (asks || !s->ports_count)
 		return false;
