@@ -3,7 +3,7 @@
 # What is given to others: the Debian package, the tar file and the image. docs/guide/install.md.
 
 .PHONY: deb deb-test deb-test-firewall install-test compilers
-.PHONY: image image-test compose-test k8s-check test-shipped test-hosts
+.PHONY: image image-test compose-test k8s-check kube-test test-shipped test-hosts
 TEST_SHIPPED = LB_BUILD=$(O) scripts/test --built --shipped
 .PHONY: dist dist-sources
 dist: ## build a tar file for other distributions, with its libraries, into build/dist/
@@ -16,6 +16,7 @@ deb: ## build the Debian package into build/deb/ and check it with lintian
 	@scripts/install-deps --deb
 	@LB_BUILD=$(O) scripts/packaging/deb
 deb-test: deb test-hosts ## test the package of `make deb` under systemd on Debian 12 and 13 (root)
+	@scripts/testing/install-extras kubernetes kubectl coredns
 	@LB_PACKAGE=$$(ls $(O)/deb/layer4-lb_*.deb) $(TEST_SHIPPED) -k test_package
 deb-test-firewall: ## run the package behind ufw, with two nginx and 100,000 connections (root)
 	@scripts/install-deps --deb
@@ -40,6 +41,10 @@ compose-test: test-hosts ## test docker-compose.yml and the manual's recipes und
 k8s-check: test-hosts ## test the manifests in deploy/k8s on a Kubernetes node (root, micromamba)
 	@scripts/testing/install-extras kubernetes kubectl coredns
 	@$(TEST_SHIPPED) -k test_kubernetes
+kube-test: test-hosts ## test deploy/kube on one and on two Kubernetes nodes (root, micromamba)
+	@scripts/install-deps --test-all
+	@scripts/testing/install-extras kubernetes kubectl coredns
+	@LB_TWO_NODES=1 $(TEST_SHIPPED) --jobs 1 -k 'test_services or test_two_nodes'
 test-shipped: test-hosts ## test package, compose file and manifests on real hosts (root)
 	@scripts/testing/install-extras kubernetes kubectl coredns
 	@$(TEST_SHIPPED)

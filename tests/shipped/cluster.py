@@ -67,9 +67,9 @@ class Cluster:
         """{client: forwarding path} of the flows of a node."""
         return {f["client"]: f["carrier"] for f in self.ctl("flows --limit 65536", number)["flows"]}
 
-    def add_pods(self, app, *names):
+    def add_pods(self, app, *names, **spec):
         """These pods go on serving for as long as they terminate, which outlasts any test."""
-        self.create(*({"apiVersion": "v1", "kind": "Pod", "spec": web_pod(3600),
+        self.create(*({"apiVersion": "v1", "kind": "Pod", "spec": web_pod(3600) | spec,
                        "metadata": {"name": name, "labels": {"app": app}}} for name in names))
         self.sh(f"kubectl wait --for=condition=Ready --timeout=90s pod {' '.join(names)}")
 

@@ -84,7 +84,7 @@ def image_root(tmp_path_factory):
     with (folder / "root.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not (folder / "root.tar").exists():
-            root = tmp_path_factory.mktemp("image") / "root"
+            root = folder / "root"
             run("env", "-C", ROOT, "scripts/packaging/image-root", BUILD, root, seconds=180)
             run("tar", "-C", root, "--xattrs", "-cf", folder / "root.tar", ".")
     return folder / "root.tar"
