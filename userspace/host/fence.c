@@ -10,7 +10,7 @@
  *           tcp flags & (syn | ack) != syn accept        # connections of a closed port may drain
  *           ip daddr @addresses4 ip daddr . meta l4proto . th dport != @open4 reject
  *   }
- *   chain no_dnat {
+ *   chain no_dnat {                                      # and the same for the hook output
  *           type nat hook prerouting priority dstnat - 10
  *           ip daddr @addresses4 dnat to ip daddr        # the first one wins: nf_nat_inet_fn()
  *   }
@@ -228,13 +228,13 @@ static void fence_accept(struct batch *b)
 
 /* --- chains ----------------------------------------------------------------------------------- */
 
-static void fence_chain(struct batch *b, const char *name, const char *type)
+static void fence_chain(struct batch *b, const char *name, const char *type, uint32_t hook)
 {
 	fence_message(b, NFT_MSG_NEWCHAIN);
 	mnl_attr_put_strz(b->n, NFTA_CHAIN_NAME, name);
 	mnl_attr_put_strz(b->n, NFTA_CHAIN_TYPE, type);
 	fence_nest(b, NFTA_CHAIN_HOOK);
-	fence_number(b, NFTA_HOOK_HOOKNUM, NF_INET_PRE_ROUTING);
+	fence_number(b, NFTA_HOOK_HOOKNUM, hook);
 	fence_number(b, NFTA_HOOK_PRIORITY, (uint32_t)PRIORITY);
 }
 
@@ -292,30 +292,33 @@ static void fence_put_refusal(struct batch *b, const struct family *f, bool tcp)
 	mnl_attr_put_u8(b->n, NFTA_REJECT_ICMP_CODE, NFT_REJECT_ICMPX_PORT_UNREACH);
 }
 
-static void fence_put_no_dnat(struct batch *b, const struct family *f)
+static void fence_put_no_dnat(struct batch *b, const char *chain, uint32_t hook)
 {
-	fence_rule(b, "no_dnat");
-	fence_match_address(b, f);
-	fence_expression(b, "nat");
-	fence_number(b, NFTA_NAT_TYPE, NFT_NAT_DNAT);
-	fence_number(b, NFTA_NAT_FAMILY, f->number);
-	fence_number(b, NFTA_NAT_REG_ADDR_MIN, NFT_REG_1);
+	fence_chain(b, chain, "nat", hook);
+	for (size_t i = 0; i < LB_ARRAY_SIZE(families); i++) {
+		fence_rule(b, chain);
+		fence_match_address(b, &families[i]);
+		fence_expression(b, "nat");
+		fence_number(b, NFTA_NAT_TYPE, NFT_NAT_DNAT);
+		fence_number(b, NFTA_NAT_FAMILY, families[i].number);
+		fence_number(b, NFTA_NAT_REG_ADDR_MIN, NFT_REG_1);
+	}
 }
 
 static void fence_put_table(struct batch *b, const struct comment *comment)
 {
 	fence_message(b, NFT_MSG_NEWTABLE);
-	fence_chain(b, "ports", "filter");
-	if (b->fence->bars_dnat)
-		fence_chain(b, "no_dnat", "nat");
+	fence_chain(b, "ports", "filter", NF_INET_PRE_ROUTING);
 	fence_put_exceptions(b, comment);
 	for (size_t i = 0; i < LB_ARRAY_SIZE(families); i++) {
 		fence_put_set(b, &families[i], false);
 		fence_put_set(b, &families[i], true);
 		fence_put_refusal(b, &families[i], true);
 		fence_put_refusal(b, &families[i], false);
-		if (b->fence->bars_dnat)
-			fence_put_no_dnat(b, &families[i]);
+	}
+	if (b->fence->bars_dnat) {
+		fence_put_no_dnat(b, "no_dnat", NF_INET_PRE_ROUTING);
+		fence_put_no_dnat(b, "no_dnat_output", NF_INET_LOCAL_OUT);
 	}
 }
 
