@@ -5,10 +5,13 @@
  */
 #include "tools/lb-kube/annotations.h"
 
+#include <sys/param.h>
+
 #include "config/config.h"
 #include "config/units.h"
 
 #define VALUE_MAX 255
+#define CHECK_MS  5000u
 /* That of kube-proxy's conntrack entries. The daemon's own default would surprise its users. */
 #define IDLE "24h"
 
@@ -100,13 +103,14 @@ static bool annotations_apply(struct lb_kube_service *s, const struct annotation
 			      const char *value, json_t **settings)
 {
 	json_auto_t *with = json_deep_copy(*settings);
+	uint64_t ms;
 
 	json_object_set_new(a->block ? lb_kube_child(with, a->block) : with, a->key,
 			    json_string(value));
-	/* The daemon warns of a long interval unless the default timeout is spelled out. */
-	if (!strcmp(a->key, "interval_ms"))
+	/* The daemon warns of a long interval with its default timeout. */
+	if (!strcmp(a->key, "interval_ms") && !lb_units_parse_ms(value, &ms))
 		json_object_set_new(json_object_get(with, a->block), "timeout_ms",
-				    json_string("1s"));
+				    json_integer(MIN(ms, CHECK_MS)));
 	if (!annotations_check_text(s, a, value) || !annotations_check_rule(s, a, with))
 		return false;
 	lb_kube_replace(settings, LB_TAKE_PTR(with));

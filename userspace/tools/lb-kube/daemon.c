@@ -22,7 +22,10 @@ enum lb_kube_reply lb_kube_daemon_ask(const struct lb_kube_options *o, const cha
 		lb_ask_add(&ask, rule);
 	err = lb_ask_at(o->socket, &ask, LB_ASK_AGAIN_MS, &text, &len);
 	if (err) {
-		*why = lb_kube_format("%s: %s", o->socket, strerror(-err));
+		*why = lb_kube_format("%s: %s", o->socket,
+				      err == -ENOENT || err == -ECONNREFUSED
+					      ? "no daemon runs there yet"
+					      : strerror(-err));
 		return LB_KUBE_REPLY_ABSENT;
 	}
 	reply = json_loadb(text, len, 0, NULL);

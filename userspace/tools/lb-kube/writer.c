@@ -16,12 +16,15 @@
 
 static void writer_log(const char *key, const json_t *ingress)
 {
-	const size_t count = json_array_size(ingress);
+	char list[1024] = " no address";
+	const json_t *entry;
+	size_t len = 0;
 
-	lb_info("Service %s has %s%s%s%s", key,
-		count ? lb_kube_text(json_array_get(ingress, 0), "ip") : "no address",
-		count > 1 ? ", " : "", lb_kube_text(json_array_get(ingress, 1), "ip"),
-		count > 2 ? " and more" : "");
+	lb_kube_each (entry, ingress)
+		if (len < sizeof(list))
+			len += snprintf(list + len, sizeof(list) - len, "%s %s", len ? "," : "",
+					lb_kube_text(entry, "ip"));
+	lb_info("Service %s has%s%s", key, list, len < sizeof(list) ? "" : "..");
 }
 
 static void writer_on_done(struct lb_kube_request *r, int status, json_t *answer)
