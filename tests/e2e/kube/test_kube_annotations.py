@@ -35,6 +35,7 @@ GOOD = {
     "connect-timeout": ("12s", "timeouts.connect_ms", "tcp"),
     "idle-timeout": ("13s", "timeouts.idle_ms", "tcp"),
     "udp-idle-timeout": ("14s", "timeouts.idle_ms", "udp"),
+    "udp-answers": ("3", "udp.answers", "udp"),
 }
 HEADERS = ("proxy-protocol", "udp-proxy-protocol")
 
@@ -85,8 +86,8 @@ def test_no_annotation_alone_closes_its_service(kube):
 
 def test_usual_values_work_alone_and_together(kube):
     cases = [{"check": "tcp", **keys} for keys in (
-        {"check-interval": "30s"}, {"check-timeout": "5s"}, {"check-timeout": "500ms"},
-        {"check-interval": "10s", "check-timeout": "1s"}, {"check-port": "8001"},
+        {"check-interval": "30s"}, {"check-timeout": "5s"},
+        {"check-interval": "10s", "check-timeout": "5s"}, {"check-port": "8001"},
         {"check-interval": "1s", "check-rise": "1"}, {"proxy-protocol": "v2"})] + [
         {"check": "http", "proxy-protocol": "v1"}, {"proxy-protocol": "off"}, {"retries": "0"},
         {"retries": "each"}, {"idle-timeout": "0"}, {"udp-idle-timeout": "1h"},
@@ -97,6 +98,15 @@ def test_usual_values_work_alone_and_together(kube):
     kube.settle(*services)
     assert not kube.all_events(*services)
     assert all(f"default.{s.name}.tcp{port}" in node.rules() for port, s in enumerate(services, 80))
+
+
+def test_a_flow_at_the_port_of_dns_ends_with_its_answer(kube):
+    node = kube.node().start()
+    dns = annotated(kube, 53, {"udp-idle-timeout": "1h"})
+    kube.wait_served("a", ADDR, 53, "UDP")
+    wait(lambda: node.daemon.flows("default.web53.udp53"), "a flow has ended")
+    dns.annotate({"udp-answers": "2"})
+    wait(lambda: has(settings(node, dns, 53)[1], "udp.answers", "2"), "the annotation applies")
 
 
 def test_pods_get_the_client_in_a_proxy_header(kube):
@@ -161,6 +171,7 @@ def test_a_wrong_or_unknown_annotation_gets_an_event_and_is_ignored(kube):
     cases = [(name, "a b\n") for name in GOOD if name not in HEADERS] + [
         ("retries", value) for value in ("", "-1", "256", "1.5", "9" * 30, "1\0", "!env HOME")] + [
         ("idle-timeout", "30"), ("check-interval", "999ms"), ("check-port", "65536"),
+        ("check-timeout", "500ms"),  # far below the interval
         ("balance", 'first", "source": "client'), ("balance", "\u00e4" * 5000),
         ("balance", "x" + "\u00e4" * 5000), ("balance", "%n%s"), ("check-path", "/a\0b"),
         ("check-path", "/ HTTP/1.1\r\nX: y"), ("check-host", "a\r\nX: y"),

@@ -19,11 +19,6 @@ def event(kind, body):
     return json.dumps({"type": kind, "object": body}).encode() + b"\n"
 
 
-def open_watch(front, resource=SLICES):
-    return wait(lambda: [r for r in front.seen("watch", resource)[-1:] if r.status == 200],
-                f"lb-kube watches {resource}")[0]
-
-
 def once(front, verb, resource, *answers):
     """The next requests of this kind get <answers>."""
     left = list(answers)
@@ -66,15 +61,15 @@ def test_a_watch_goes_on_from_its_last_event_or_bookmark(kube, front, web):
     web.set_pods("b")
     kube.wait_served("b", ADDR)
     for bookmark in (False, True):
-        watch, lists = open_watch(front), len(front.seen("list", SLICES))
+        watch, lists = front.watch(SLICES), len(front.seen("list", SLICES))
         assert watch.query["allowWatchBookmarks"] in ("1", "true")
         if bookmark:
             web.annotate({"example.org/note": "a newer version"})
         newest = web.read() if bookmark else kube.api.get(SLICES, "web-4")
         version = newest["metadata"]["resourceVersion"]
         watch.end(event("BOOKMARK", {"metadata": {"resourceVersion": version}}) * bookmark)
-        wait(lambda watch=watch: open_watch(front) is not watch, "the next watch begins")
-        assert int(open_watch(front).query["resourceVersion"]) >= int(version)
+        wait(lambda watch=watch: front.watch(SLICES) is not watch, "the next watch begins")
+        assert int(front.watch(SLICES).query["resourceVersion"]) >= int(version)
         assert len(front.seen("list", SLICES)) == lists
     web.set_pods("c")
     kube.wait_served("c", ADDR)
@@ -82,7 +77,7 @@ def test_a_watch_goes_on_from_its_last_event_or_bookmark(kube, front, web):
 
 @pytest.mark.parametrize("how", ["event 410", "status 410", "no JSON"])
 def test_after_a_failed_watch_a_new_list_replaces_everything(kube, front, web, how):
-    watch, lists = open_watch(front), len(front.seen("list", SLICES))
+    watch, lists = front.watch(SLICES), len(front.seen("list", SLICES))
     watch.silent = True
     kube.api.delete(SLICES, "web-4")
     web.set_slice([endpoint("b")], name="new")
@@ -98,10 +93,10 @@ def test_after_a_failed_watch_a_new_list_replaces_everything(kube, front, web, h
                          ids=["no list", "cut off", "forbidden"])
 def test_a_failed_list_removes_no_endpoint(kube, front, web, answer):
     before = kube.nodes[0].output.stat().st_mtime_ns
-    watch = open_watch(front)
+    watch = front.watch(SLICES)
     once(front, "list", SLICES, answer)
     watch.end(event("ERROR", failure(410, "Expired")))
-    wait(lambda: open_watch(front) is not watch, "the next watch begins")
+    wait(lambda: front.watch(SLICES) is not watch, "the next watch begins")
     assert kube.nodes[0].output.stat().st_mtime_ns == before
     assert kube.served(web.address()) == "a"
 
@@ -128,7 +123,7 @@ def test_a_failed_event_or_status_is_written_again(kube, front, web):
 def test_a_new_token_is_used_and_no_token_is_shown(kube, front, web):
     node = kube.nodes[0]
     front.intercept = lambda r: r.token != NEXT_TOKEN and (401, failure(401, "Unauthorized"))
-    open_watch(front).end()
+    front.watch(SLICES).end()
     wait(lambda: "Unauthorized" in node.log or " 401" in node.log, "lb-kube logs the refusal")
     node.put("token", NEXT_TOKEN + "\n")
     web.set_pods("b")
@@ -142,7 +137,7 @@ def test_a_watch_that_hangs_is_given_up(kube, front, web):
     def work():
         return kube.writer(), front.seen("list", "services"), front.seen("PATCH", "services")
     before = work()
-    open_watch(front).silent = True
+    front.watch(SLICES).silent = True
     web.set_pods("b")
     wait_equal(lambda: kube.nodes[0].backends("default.web.tcp80"), [f"{PODS['b'][4]}:8000"])
     kube.wait_served("b", ADDR)

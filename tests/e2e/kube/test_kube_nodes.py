@@ -146,7 +146,7 @@ def test_no_address_changes_or_is_given_twice_through_random_changes(kube):
             node.stop()
             node.start(*options)
         elif what == "cut":
-            front.seen("watch", "services")[-1].end(b"{\n")
+            front.watch("services").end(b"{\n")
         elif what == "wait":
             wait_equal(lambda: len(holders()), min(len(services), 6))
     wait_equal(lambda: len(holders()), min(len(services), 6))

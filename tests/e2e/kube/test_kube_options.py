@@ -54,6 +54,13 @@ def test_in_a_pod_the_server_comes_from_the_environment(kube):
     kube.settle()
 
 
+def test_a_second_process_with_the_same_output_ends(kube):
+    node = kube.node().start()
+    code, log = ended(node)
+    assert code == 3 and str(node.output) in log
+    kube.settle()
+
+
 def test_only_a_pool_needs_a_capability(kube):
     node = kube.node()
     code, log = ended(node, "--pool", POOL, wrap=NO_CAPABILITIES)

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 """Addresses from a pool: which Service gets them, and what lb-kube sets up on the node."""
 import contextlib
+import socket
 
 import pytest
 
@@ -132,11 +133,15 @@ def test_a_host_port_does_not_take_the_clients_of_a_pool_address(kube):
     node = kube.node().start("--pool", POOL)
     address = kube.service("web", BOTH).address()
     kube.wait_served("a", address)
-    with kube.net.nft(LB, "chain c { type nat hook prerouting priority dstnat; fib daddr type "
-                      f"local tcp dport 80-81 dnat ip to {node.addr[4]}:650; }}"):
+    with kube.net.nft(LB, "\n".join(
+            f"chain at_{hook} {{ type nat hook {hook} priority -100; fib daddr type local "
+            f"tcp dport 80-81 dnat ip to {node.addr[4]}:650; }}"
+            for hook in ("prerouting", "output"))):
         kube.keep(node.listen("0.0.0.0", 650))
         assert not refuses(kube, node.addr[4], 81)
         assert kube.served(address) == "a" and refuses(kube, address, 81)
+        with node.net.call(LB, socket.create_connection, (address, 80), 20) as own:
+            assert ask(own).pod == "a"
 
 
 def test_firewall_addresses_and_routes_are_repaired(kube):

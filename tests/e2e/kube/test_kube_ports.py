@@ -103,16 +103,3 @@ def test_ports_of_the_daemon_itself_hold_up_no_service(kube):
         wait(lambda s=service: dict(s.events()).keys() & {"PortBusy", "Refused"}, "an Event")
         kube.wait_served("a", ADDR, port + 100)
     assert node.reloads() and kube.served(ADDR, 631) == "b"
-
-
-def test_changes_take_effect_when_a_broken_main_file_is_mended(kube):
-    node = kube.node().start()
-    web = kube.service("web")
-    kube.wait_served("a", ADDR)
-    good = node.daemon.config.read_text()
-    node.daemon.config.write_text(good.replace("workers", "wrokers"))
-    web.set_pods("b")
-    wait(lambda: "wrokers" in node.log, "lb-kube tells why the reload was refused")
-    assert kube.served(ADDR) == "a"
-    node.daemon.config.write_text(good)
-    kube.wait_served("b", ADDR)

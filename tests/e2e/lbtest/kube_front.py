@@ -13,6 +13,7 @@ import urllib.parse
 
 from .kube_api import HOST, PORT
 from .net import BACKEND
+from .process import wait_until
 
 
 def failure(code, reason):
@@ -154,6 +155,11 @@ class Front(socketserver.ThreadingTCPServer):
 
     def seen(self, verb, resource):
         return [r for r in self.requests if (r.verb, r.resource) == (verb, resource)]
+
+    def watch(self, resource):
+        """Waits until the newest watch has begun, and returns it."""
+        return wait_until(lambda: [r for r in self.seen("watch", resource)[-1:] if r.status == 200],
+                          60, f"lb-kube watches {resource}")[0]
 
     @contextlib.contextmanager
     def away(self):
