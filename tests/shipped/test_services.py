@@ -15,7 +15,7 @@ from cluster import DAEMONSET, KUBECTL, guide_block, leftovers, running, web_pod
 from lan import CLIENT_ADDR
 from lbtest.net import CLIENT, LB
 from lbtest.process import PATIENCE, wait_until
-from visitors import REFUSED, answers, connected, peer_in
+from visitors import REFUSED, Load, answers, connected, peer_in
 
 pytestmark = pytest.mark.xdist_group("services")
 
@@ -72,12 +72,14 @@ def wait_logged(cluster, pattern):
 
 
 def wait_on_nat(cluster, targets):
-    """The daemon itself accepts the first clients of a backend, and those after a pause."""
+    """The daemon itself accepts a backend's first clients after a pause, so a load prevents one."""
     def arrived():
         with connected(cluster.net, targets) as held:
             paths = cluster.paths()
             return {paths.get(visitor.client) for visitor in held} == {"nat"}
-    wait_until(arrived, 30, lambda: f"new flows take nat\n{cluster.ctl('status')}")
+    with Load(cluster.net, targets) as load:
+        load.wait_for(10)
+        wait_until(arrived, 30, lambda: f"new flows take nat\n{cluster.ctl('status')}")
 
 
 def wait_slices_say(cluster, service, condition):
