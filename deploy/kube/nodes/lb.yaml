@@ -11,6 +11,8 @@ defaults:
   timeouts:
     connect_ms: 2s                 # after this time, the client of a silent pod gets another one
     keepalive_ms: 5min             # finds dead clients long before the idle timeout of 24 hours
+  # Kubernetes goes on listing the pods of a dead node for about a minute.
+  passive_health: {failures: 3, connects_only: true, backoff: false}
 
 rules:
   # Keep this rule. The daemon needs one to start, and a new pod takes over from the old one only if
