@@ -6,6 +6,7 @@
  *   chain ports {
  *           type filter hook prerouting priority dstnat - 10
  *           iif lo accept
+ *           ip frag-off & 0x1fff != 0 accept
  *           meta l4proto { icmp, ipv6-icmp } accept
  *           tcp flags & (syn | ack) != syn accept        # connections of a closed port may drain
  *           ip daddr @addresses4 ip daddr . meta l4proto . th dport != @open4 reject
@@ -18,6 +19,8 @@
 #include "host/fence.h"
 
 #include <errno.h>
+#include <netinet/ip.h>
+#include <netinet/ip6.h>
 #include <netinet/tcp.h>
 
 #include <linux/netfilter.h>
@@ -226,6 +229,19 @@ static void fence_accept(struct batch *b)
 	mnl_attr_nest_end(b->n, data);
 }
 
+/* Accepts the packet unless the bits <mask> of the register have <value>. */
+static void fence_accept_unless(struct batch *b, const void *mask, const void *value, size_t len)
+{
+	fence_expression(b, "bitwise");
+	fence_number(b, NFTA_BITWISE_SREG, NFT_REG_1);
+	fence_number(b, NFTA_BITWISE_DREG, NFT_REG_1);
+	fence_number(b, NFTA_BITWISE_LEN, len);
+	fence_value(b, NFTA_BITWISE_MASK, mask, len);
+	fence_value(b, NFTA_BITWISE_XOR, &(uint32_t){0}, len);
+	fence_compare(b, NFT_CMP_NEQ, value, len);
+	fence_accept(b);
+}
+
 /* --- chains ----------------------------------------------------------------------------------- */
 
 static void fence_chain(struct batch *b, const char *name, const char *type, uint32_t hook)
@@ -258,20 +274,33 @@ static void fence_put_exceptions(struct batch *b, const struct comment *comment)
 	fence_match_meta(b, NFT_META_L4PROTO, IPPROTO_TCP);
 	fence_load(b, NFT_PAYLOAD_TRANSPORT_HEADER, offsetof(struct tcphdr, th_flags), 1,
 		   NFT_REG_1);
-	fence_expression(b, "bitwise");
-	fence_number(b, NFTA_BITWISE_SREG, NFT_REG_1);
-	fence_number(b, NFTA_BITWISE_DREG, NFT_REG_1);
-	fence_number(b, NFTA_BITWISE_LEN, 1);
-	fence_value(b, NFTA_BITWISE_MASK, &(uint8_t){TH_SYN | TH_ACK}, 1);
-	fence_value(b, NFTA_BITWISE_XOR, &(uint8_t){0}, 1);
-	fence_compare(b, NFT_CMP_NEQ, &(uint8_t){TH_SYN}, 1);
-	fence_accept(b);
+	fence_accept_unless(b, &(uint8_t){TH_SYN | TH_ACK}, &(uint8_t){TH_SYN}, 1);
 
 	for (int v6 = 0; v6 < 2; v6++) {
 		fence_rule(b, "ports");
 		fence_match_meta(b, NFT_META_L4PROTO, v6 ? IPPROTO_ICMPV6 : IPPROTO_ICMP);
 		fence_accept(b);
 	}
+}
+
+/* Only a first fragment has a port, but nft_payload_fast_eval() of Linux 6.12 reads one in all. */
+static void fence_put_fragments(struct batch *b)
+{
+	const uint16_t first = 0;
+
+	fence_rule(b, "ports");
+	fence_match_meta(b, NFT_META_NFPROTO, NFPROTO_IPV4);
+	fence_load(b, NFT_PAYLOAD_NETWORK_HEADER, offsetof(struct ip, ip_off), 2, NFT_REG_1);
+	fence_accept_unless(b, &(uint16_t){htons(IP_OFFMASK)}, &first, 2);
+
+	fence_rule(b, "ports");
+	fence_match_meta(b, NFT_META_NFPROTO, NFPROTO_IPV6);
+	fence_expression(b, "exthdr");
+	mnl_attr_put_u8(b->n, NFTA_EXTHDR_TYPE, IPPROTO_FRAGMENT);
+	fence_number(b, NFTA_EXTHDR_OFFSET, offsetof(struct ip6_frag, ip6f_offlg));
+	fence_number(b, NFTA_EXTHDR_LEN, 2);
+	fence_number(b, NFTA_EXTHDR_DREG, NFT_REG_1);
+	fence_accept_unless(b, &(uint16_t){IP6F_OFF_MASK}, &first, 2);
 }
 
 /* TCP gets a reset, because hosts limit the rate of ICMP errors. */
@@ -310,6 +339,7 @@ static void fence_put_table(struct batch *b, const struct comment *comment)
 	fence_message(b, NFT_MSG_NEWTABLE);
 	fence_chain(b, "ports", "filter", NF_INET_PRE_ROUTING);
 	fence_put_exceptions(b, comment);
+	fence_put_fragments(b);
 	for (size_t i = 0; i < LB_ARRAY_SIZE(families); i++) {
 		fence_put_set(b, &families[i], false);
 		fence_put_set(b, &families[i], true);
@@ -349,7 +379,7 @@ static int fence_send(const struct batch *b)
 static struct comment fence_comment(const struct lb_fence *f)
 {
 	struct comment c = {.len = sizeof(c.text)};
-	unsigned long long sum = f->bars_dnat;
+	unsigned long long sum = lb_hash_name(LB_VERSION) + f->bars_dnat;
 	uint8_t key[24];
 
 	for (int open = 0; open < 2; open++)
