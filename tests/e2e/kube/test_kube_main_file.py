@@ -53,3 +53,19 @@ def test_lb_kube_does_not_need_to_read_the_main_file(kube, folder):
     assert not kube.all_events(web)
     node.daemon.start()
     kube.wait_served("a", web.address())
+
+
+def test_wrong_defaults_cost_no_working_service_its_rule(kube):
+    node = kube.node().start()
+    dns = kube.service("dns", ["UDP/80"])
+    kube.wait_served("a", dns.address(), 80, "UDP")
+    # Only a UDP rule needs a protocol for its check.
+    node.daemon.configure({**json.loads(node.daemon.config.read_text()),
+                           "defaults": {"health_check": {"interval_ms": "2s"}}})
+    dns.set_pods("ab")
+    wait(lambda: "refuses to reload" in node.log, "lb-kube has logged the refusal")
+    assert kube.served(dns.address(), 80, "UDP") == "a"
+    # A new pod has no daemon yet, and sees only the listeners of the old one.
+    node.stop()
+    node.start("--socket", node.folder / "absent.sock")
+    assert "default.dns.udp80" in node.rules()

@@ -205,3 +205,23 @@ def test_the_address_of_a_deleted_service_stays_for_its_open_connections(kube, u
     assert refuses(kube, address, 80) and ask(flow)
     if until == "gone":
         wait_equal(node.on_loopback, set())
+
+
+def test_a_node_within_the_source_ranges_reaches_the_service(kube):
+    node = kube.node().start("--pool", POOL)
+    web = kube.service("web", families=(4, 6),
+                       loadBalancerSourceRanges=["10.81.0.0/24", "fd81::/64"])
+    for address in (web.address(4), web.address(6)):
+        kube.wait_served("a", address)
+        sock = kube.keep(node.net.call(LB, socket.create_connection, (address, 80), 20))
+        assert ask(sock).pod == "a"
+
+
+def test_fragments_pass_the_fence_on_a_host_without_conntrack(kube):
+    kube.node().start("--pool", POOL, outside=True)
+    vpn = kube.service("vpn", ["UDP/80"], families=(4, 6))
+    for address in (vpn.address(4), vpn.address(6)):
+        kube.wait_served("a", address, 80, "UDP")
+        sock = kube.connect(address, 80, "UDP")
+        sock.send(b"x" * 1800)
+        assert sock.recv(9000)

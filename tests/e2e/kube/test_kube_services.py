@@ -165,8 +165,13 @@ def test_with_policy_local_only_own_pods_serve_and_they_see_the_client(kube):
                        endpoint("b", family, "node-2")], family)
     wait_equal(node.attracted, set())
     kube.wait_served("c", web.address())
+    held = kube.connect(web.address())
+    assert ask(held).pod == "c"
+    # Without a pod, the node keeps its connections, and forwards the clients that still come.
     web.set_pods("b", node="node-2")
-    wait_equal(node.on_loopback, set())
+    kube.wait_served("b", web.address())
+    web.wait_event("NoLocalPod")
+    assert (ask(held).pod, node.attracted()) == ("c", set())
 
 
 def test_the_kernel_forwards_at_a_pool_address_and_changes_cut_no_flow(kube):

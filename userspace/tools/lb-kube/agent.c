@@ -9,7 +9,7 @@
 
 #include "base/clock.h"
 #include "base/log.h"
-#include "tools/lb-kube/blocks.h"
+#include "tools/lb-kube/capacity.h"
 #include "tools/lb-kube/rules.h"
 
 /* Changes are collected for as long as the last reload took, within these bounds. */
@@ -43,12 +43,23 @@ static void agent_build(struct lb_kube_agent *a)
 		lb_kube_claims_free(&a->claims);
 		a->claims = lb_kube_claims_read(store);
 	}
-	for (size_t i = 0; i < store->count; i++)
-		if (store->claims_outdated || store->services[i]->outdated)
-			lb_kube_rules_build(&a->claims, store->services[i]);
+	for (size_t i = 0; i < store->count; i++) {
+		struct lb_kube_service *s = store->services[i];
+
+		if (!s->outdated &&
+		    !(store->claims_outdated && lb_kube_rules_depend(&a->claims, s)))
+			continue;
+		store->grants_outdated |= s->targets_count > 0;
+		lb_kube_rules_build(&a->claims, s);
+	}
 	if (store->claims_outdated || a->scan) {
-		lb_kube_daemon_find_user(store->options, &a->daemon_uid);
-		lb_kube_blocks_find_busy(store, a->daemon_uid);
+		lb_kube_daemon_find_user(store->options, &a->blocks.daemon);
+		/*
+		 * A rule gets another try only if a daemon can judge it, and all else is in force.
+		 */
+		if (!a->pending && !a->absent)
+			lb_kube_blocks_expire(&a->blocks);
+		lb_kube_blocks_scan(&a->blocks, a->absent);
 	}
 	store->claims_outdated = store->output_outdated = a->scan = false;
 }
@@ -92,7 +103,7 @@ static bool agent_reload(struct lb_kube_agent *a, bool changed)
 		agent_confirm(a);
 		break;
 	case LB_KUBE_REPLY_NO:
-		if (lb_kube_blocks_blame(a->store, why, a->in_force ?: ""))
+		if (lb_kube_blocks_blame(&a->blocks, why, a->in_force))
 			return false;
 		agent_report(a, LB_LOG_ERROR, "the daemon refuses to reload", why);
 		a->apply_ms = lb_clock_ms() + REFUSED_MS;
@@ -101,7 +112,7 @@ static bool agent_reload(struct lb_kube_agent *a, bool changed)
 	case LB_KUBE_REPLY_LATER:
 		/* The next daemon will start with this file. */
 		foreseen = changed ? lb_kube_daemon_foresee(o) : NULL;
-		if (foreseen && lb_kube_blocks_blame(a->store, foreseen, ""))
+		if (foreseen && lb_kube_blocks_blame(&a->blocks, foreseen, NULL))
 			return false;
 		agent_report(a, LB_LOG_INFO, "waiting for the daemon", why);
 		a->apply_ms = lb_clock_ms() + COLLECT_MAX_MS;
@@ -115,8 +126,8 @@ static int agent_write(struct lb_kube_agent *a)
 {
 	int changed;
 
-	a->has_blocks = lb_kube_blocks_apply(a->store);
-	lb_kube_rules_fit(a->store);
+	a->has_blocks = lb_kube_blocks_apply(&a->blocks);
+	lb_kube_capacity_fit(a->store);
 	changed = lb_kube_output_write(&a->output);
 	a->pending |= changed != 0;
 	if (changed < 0)
@@ -135,6 +146,8 @@ static void agent_apply(struct lb_kube_agent *a)
 	agent_build(a);
 	for (int i = 0; i < ROUNDS && err == -EAGAIN; i++)
 		err = agent_write(a);
+	if (err == -EAGAIN && !a->absent)
+		lb_kube_blocks_put_off_new(&a->blocks);
 	if (err && err != -EAGAIN)
 		agent_report(a, LB_LOG_ERROR, a->store->options->output, strerror(-err));
 	if (!a->pending)
@@ -186,7 +199,8 @@ int lb_kube_agent_open(struct lb_kube_agent *a, struct lb_kube_store *store)
 {
 	int err;
 
-	*a = (struct lb_kube_agent){.store = store, .output.lock = -1, .daemon_uid = geteuid()};
+	*a = (struct lb_kube_agent){
+		.store = store, .output.lock = -1, .blocks = {store, geteuid()}};
 	agent_probe(a);
 	err = lb_kube_network_open(&a->network, store->options);
 	if (err) {
@@ -205,12 +219,13 @@ void lb_kube_agent_stop(struct lb_kube_agent *a)
 	if (!agent_probe(a))
 		a->ready_until_ms = 0;
 	if (a->absent)
-		lb_kube_network_clear(&a->network, a->daemon_uid);
+		lb_kube_network_clear(&a->network, a->blocks.daemon);
 }
 
 void lb_kube_agent_close(struct lb_kube_agent *a)
 {
 	lb_kube_claims_free(&a->claims);
+	lb_kube_blocks_free(&a->blocks);
 	lb_kube_output_close(&a->output);
 	lb_kube_network_close(&a->network);
 	free(a->in_force);

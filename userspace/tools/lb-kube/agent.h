@@ -3,6 +3,7 @@
 #ifndef LB_TOOLS_KUBE_AGENT_H
 #define LB_TOOLS_KUBE_AGENT_H
 
+#include "tools/lb-kube/blocks.h"
 #include "tools/lb-kube/claims.h"
 #include "tools/lb-kube/daemon.h"
 #include "tools/lb-kube/network.h"
@@ -13,7 +14,7 @@ struct lb_kube_agent {
 	struct lb_kube_claims claims;
 	struct lb_kube_output output;
 	struct lb_kube_network network;
-	uid_t daemon_uid;
+	struct lb_kube_blocks blocks;
 	bool absent;    /* the daemon was, when it was last asked */
 	bool pending;   /* the daemon has not confirmed the output */
 	char *in_force; /* the last output that it has confirmed */

@@ -12,6 +12,8 @@
 
 #define VALUE_MAX 255
 #define CHECK_MS  5000u
+/* A change of an endpoint computes a table for each port, while other changes wait. */
+#define HASHED_PORTS_MAX 32u
 /* That of kube-proxy's conntrack entries. The daemon's own default would surprise its users. */
 #define IDLE "24h"
 
@@ -20,13 +22,14 @@ enum {
 	UDP = 1 << 1,
 	DETAIL = 1 << 2, /* it needs a block that an earlier annotation has made */
 	TIME = 1 << 3,
-	VITAL = 1 << 4, /* to ignore it would endanger the backends */
+	BOUNDED = 1 << 4, /* a time from 1s to 1h, because all Services would pay for others */
+	VITAL = 1 << 5,   /* to ignore it would endanger the backends */
 };
 
 static const struct annotation {
 	const char *name, *block, *key;
 	unsigned int flags;
-	uint64_t min_ms;
+
 } annotations[] = {
 	{"proxy-protocol", NULL, "proxy_protocol", TCP | VITAL},
 	{"udp-proxy-protocol", NULL, "proxy_protocol", UDP | VITAL},
@@ -37,7 +40,7 @@ static const struct annotation {
 	{"check-path", "health_check", "path", TCP | DETAIL},
 	{"check-host", "health_check", "host", TCP | DETAIL},
 	{"check-port", "health_check", "port", TCP | DETAIL},
-	{"check-interval", "health_check", "interval_ms", TCP | UDP | DETAIL | TIME, 1000},
+	{"check-interval", "health_check", "interval_ms", TCP | UDP | DETAIL | TIME | BOUNDED},
 	{"check-timeout", "health_check", "timeout_ms", TCP | UDP | DETAIL | TIME},
 	{"check-rise", "health_check", "rise", TCP | UDP | DETAIL},
 	{"check-fall", "health_check", "fall", TCP | UDP | DETAIL},
@@ -51,7 +54,7 @@ static const struct annotation {
 	{"connect-timeout", "timeouts", "connect_ms", TCP | TIME},
 	{"idle-timeout", "timeouts", "idle_ms", TCP | TIME},
 	{"udp-answers", "udp", "answers", UDP},
-	{"udp-idle-timeout", "timeouts", "idle_ms", UDP | TIME},
+	{"udp-idle-timeout", "timeouts", "idle_ms", UDP | TIME | BOUNDED},
 };
 
 static bool annotations_refuse(struct lb_kube_service *s, const struct annotation *a,
@@ -76,7 +79,9 @@ static bool annotations_check_text(struct lb_kube_service *s, const struct annot
 		return true;
 	if ((!lb_units_parse_number(value, &ms) && ms) || lb_units_parse_ms(value, &ms))
 		return annotations_refuse(s, a, "expected a time with its unit, such as 30s");
-	return ms >= a->min_ms || annotations_refuse(s, a, "expected at least 1s");
+	if (a->flags & BOUNDED && (ms < 1000 || ms > 3600 * 1000))
+		return annotations_refuse(s, a, "expected at least 1s and at most 1h");
+	return true;
 }
 
 /* A warning counts too, because the daemon would repeat it at every reload. */
@@ -89,13 +94,19 @@ static bool annotations_check_rule(struct lb_kube_service *s, const struct annot
 	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
 	LB_AUTO(lb_config_free) struct lb_config *config = NULL;
 	LB_AUTO_FREE char *text = NULL;
+	bool hashes;
 
 	json_object_update(rule, settings);
 	text = lb_kube_must(json_dumps(file, 0));
 	(void)lb_config_parse(&config, text, strlen(text), &notices);
 	if (notices.count)
 		return annotations_refuse(s, a, notices.items[0].text);
-	lb_kube_must(config);
+	config = lb_kube_must(config);
+	hashes = config->rules[0].balance == LB_BALANCE_SOURCE_HASH;
+	if (hashes && s->ports_count > HASHED_PORTS_MAX)
+		return annotations_refuse(s, a, "source_hash works for up to 32 ports");
+	s->hashes |= hashes;
+	s->sends_header |= config->rules[0].proxy_protocol != 0;
 	return true;
 }
 

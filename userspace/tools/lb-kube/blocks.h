@@ -10,17 +10,26 @@
 
 #include "tools/lb-kube/store.h"
 
-/*
- * Blocks the rules whose ports other programs have. Sockets of <daemon> and our user are no such.
- */
-void lb_kube_blocks_find_busy(const struct lb_kube_store *store, uid_t daemon);
+struct lb_kube_blocks {
+	const struct lb_kube_store *store;
+	uid_t daemon; /* its sockets make no port busy, nor do those of our own user */
+	/* By `udp`: the set of addresses where those listened at the last scan; NULL: unknown. */
+	json_t *served[2];
+};
+
+/* Blocks the rules whose ports other programs have. <absent>: no daemon could refuse them. */
+void lb_kube_blocks_scan(struct lb_kube_blocks *b, bool absent);
 /*
  * Blocks the rules of the last output that the daemon's <refusal> blames. False: it blames none.
- * Rules that the text <in_force> has too are spared, because then the mistake is in lb.yaml.
+ * A rule that works is spared, because then the mistake is in lb.yaml. That is one which the text
+ * <in_force> has too, or with NULL, one for which a daemon listens.
  */
-bool lb_kube_blocks_blame(const struct lb_kube_store *store, const char *refusal,
-			  const char *in_force);
+bool lb_kube_blocks_blame(struct lb_kube_blocks *b, const char *refusal, const char *in_force);
+/* Blocks all rules for which no daemon listens yet, so that changes of the others get through. */
+void lb_kube_blocks_put_off_new(struct lb_kube_blocks *b);
+void lb_kube_blocks_expire(struct lb_kube_blocks *b);
 /* Sets <left_out> of all rules, and complains. Returns whether any rule is blocked. */
-bool lb_kube_blocks_apply(const struct lb_kube_store *store);
+bool lb_kube_blocks_apply(struct lb_kube_blocks *b);
+void lb_kube_blocks_free(struct lb_kube_blocks *b);
 
 #endif

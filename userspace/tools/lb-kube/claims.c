@@ -113,14 +113,18 @@ bool lb_kube_claims_is_double(const struct lb_kube_claims *c, const struct lb_ku
 	return json_object_get(json_object_get(c->doubles, s->key), LB_KUBE_HOST(addr));
 }
 
+bool lb_kube_claims_is_host(const struct lb_kube_claims *c, const struct lb_addr *addr)
+{
+	return json_object_get(c->hosts, LB_KUBE_HOST(addr));
+}
+
 bool lb_kube_claims_lead_back(const struct lb_kube_claims *c, const struct lb_addr *addr, bool udp)
 {
 	const struct lb_kube_port port = {.number = lb_addr_port(addr), .udp = udp};
 
 	if (claims_have_pool(c))
 		return lb_kube_pool_has(&c->store->options->pool, addr);
-	return lb_kube_claims_owner(c, addr, &port) &&
-	       json_object_get(c->hosts, LB_KUBE_HOST(addr));
+	return lb_kube_claims_owner(c, addr, &port) && lb_kube_claims_is_host(c, addr);
 }
 
 struct lb_addr lb_kube_claimed_address(const struct lb_kube_service *s, int family)

@@ -31,6 +31,7 @@ const char *lb_kube_claims_owner(const struct lb_kube_claims *c, const struct lb
 /* Whether the status of <s> has a port at <addr> that an older Service has too. */
 bool lb_kube_claims_is_double(const struct lb_kube_claims *c, const struct lb_kube_service *s,
 			      const struct lb_addr *addr);
+bool lb_kube_claims_is_host(const struct lb_kube_claims *c, const struct lb_addr *addr);
 /* Whether a connection to <addr> and its port would arrive at one of the load balancers. */
 bool lb_kube_claims_lead_back(const struct lb_kube_claims *c, const struct lb_addr *addr, bool udp);
 

@@ -38,6 +38,18 @@ json_t *lb_kube_endpoints_reduce(void *arg, json_t *slice)
 			 "ports", json_object_get(slice, "ports"), "endpoints", all);
 }
 
+bool lb_kube_endpoints_exist(const struct lb_kube_store *store, const struct lb_kube_service *s)
+{
+	json_t *slices = json_object_get(store->slices, s->key);
+	const json_t *slice;
+	const char *key;
+
+	json_object_foreach (slices, key, slice)
+		if (json_array_size(json_object_get(slice, "endpoints")))
+			return true;
+	return false;
+}
+
 /* 0: the slice lacks <port>. */
 static uint16_t endpoints_target(const json_t *slice, const struct lb_kube_port *port)
 {
@@ -133,12 +145,13 @@ void lb_kube_endpoints_select(struct lb_kube_endpoints *e, const char *node)
 	e->count = kept;
 }
 
-/* If no node can serve, all attract, so that clients are refused instead of left waiting. */
-enum lb_kube_role lb_kube_endpoints_role(const struct lb_kube_endpoints *e, const char *node)
+bool lb_kube_endpoints_serve(const struct lb_kube_endpoints *e, const char *node)
 {
-	const enum lb_kube_state best = endpoints_best(e, ""), own = endpoints_best(e, node);
+	return endpoints_best(e, node) >= LB_KUBE_TERMINATING;
+}
 
-	if (own == best || best < LB_KUBE_TERMINATING)
-		return LB_KUBE_ROLE_ATTRACT;
-	return own == LB_KUBE_ABSENT ? LB_KUBE_ROLE_NONE : LB_KUBE_ROLE_HOLD;
+/* If no node can serve, all attract, so that clients are refused instead of left waiting. */
+bool lb_kube_endpoints_attract(const struct lb_kube_endpoints *e, const char *node)
+{
+	return endpoints_best(e, node) == endpoints_best(e, "") || !lb_kube_endpoints_serve(e, "");
 }

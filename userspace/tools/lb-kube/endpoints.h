@@ -28,6 +28,7 @@ struct lb_kube_endpoints {
 /* For struct lb_kube_kind. The result's member "service" has the key of the Service. */
 json_t *lb_kube_endpoints_reduce(void *arg, json_t *slice);
 
+bool lb_kube_endpoints_exist(const struct lb_kube_store *store, const struct lb_kube_service *s);
 /* Returns the endpoints of <port>, or with NULL those of any port. */
 struct lb_kube_endpoints lb_kube_endpoints_of(const struct lb_kube_store *store,
 					      const struct lb_kube_service *s,
@@ -38,7 +39,9 @@ void lb_kube_endpoints_free(struct lb_kube_endpoints *e);
  * Keeps those that get new clients, sorted and each once. <node>: only its own ones count; or "".
  */
 void lb_kube_endpoints_select(struct lb_kube_endpoints *e, const char *node);
-/* The role of <node> under `externalTrafficPolicy: Local`. "" is a host outside the cluster. */
-enum lb_kube_role lb_kube_endpoints_role(const struct lb_kube_endpoints *e, const char *node);
+/* Whether <node> should get clients under `externalTrafficPolicy: Local`. "" always should. */
+bool lb_kube_endpoints_attract(const struct lb_kube_endpoints *e, const char *node);
+/* Whether <node> has an endpoint that can get new clients. */
+bool lb_kube_endpoints_serve(const struct lb_kube_endpoints *e, const char *node);
 
 #endif

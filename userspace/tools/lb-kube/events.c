@@ -70,6 +70,8 @@ static void events_on_done(struct lb_kube_request *r, int status, json_t *answer
 		lb_kube_request_succeeded(r, "create Events");
 	else
 		lb_kube_request_failed(r, "create Events");
+	if (lb_kube_is_refusal(status))
+		r->next_ms = lb_clock_ms() + BETWEEN_MS;
 	if (lb_kube_is_refusal(status) || r->failures % TRIES == 0)
 		lb_kube_replace(&e->event, NULL);
 }

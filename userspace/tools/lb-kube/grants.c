@@ -5,20 +5,26 @@
 #include "tools/lb-kube/claims.h"
 #include "tools/lb-kube/endpoints.h"
 
+#define HOSTS_MAX 32u /* of one family in a status */
+
 #define grants_complain(s, ...) lb_kube_complain(s, LB_KUBE_STEP_GRANTS, __VA_ARGS__)
 
 struct grants {
-	const struct lb_kube_store *store;
+	struct lb_kube_store *store;
 	struct lb_kube_claims claims;
-	struct lb_kube_pool_cursor unused[LB_KUBE_FAMILIES];
+	int rounds[LB_KUBE_FAMILIES];   /* how often the search has reached the end of the pool */
 	struct lb_kube_endpoints hosts; /* the addresses of the members that are ready */
+	struct lb_port_set targets[2];  /* by `udp`: ports at which pods listen on those hosts */
 	bool pools_differ;              /* between the members, as during an update */
 };
 
 static bool grants_is_available(const struct grants *g, const struct lb_kube_service *s,
 				const struct lb_addr *addr, const struct lb_kube_port *port)
 {
-	return !strcmp(lb_kube_claims_owner(&g->claims, addr, port) ?: s->key, s->key);
+	const char *owner = lb_kube_claims_owner(&g->claims, addr, port);
+
+	return owner ? !strcmp(owner, s->key)
+		     : !lb_port_set_has(&g->targets[port->udp], port->number);
 }
 
 /* Returns the list `ports` for <addr>; NULL: it would be empty. */
@@ -35,7 +41,10 @@ static json_t *grants_ports(const struct grants *g, struct lb_kube_service *s,
 			json_array_append_new(ports, json_pack("{s:i,s:s}", "port", p->number,
 							       "protocol", protocol));
 		else
-			grants_complain(s, "PortUnavailable", "another Service has port %u/%s",
+			grants_complain(s, "PortUnavailable", "%s has port %u/%s",
+					lb_kube_claims_owner(&g->claims, addr, p)
+						? "another Service"
+						: "a pod with hostNetwork",
 					p->number, protocol);
 	}
 	return json_array_size(ports) ? LB_TAKE_PTR(ports) : NULL;
@@ -74,6 +83,20 @@ static const char *grants_obstacle_to_move(const struct grants *g, const struct 
 				   : "another Service has the same ports there";
 }
 
+/* The search goes round the pool, because clients may still know an address that was just freed. */
+static bool grants_find_free(struct grants *g, int family, struct lb_addr *ret)
+{
+	struct lb_kube_pool_cursor *at = &g->store->given[family];
+
+	for (; g->rounds[family] < 2; g->rounds[family]++, *at = (struct lb_kube_pool_cursor){0})
+		while (lb_kube_pool_next(&g->store->options->pool, family, at))
+			if (!lb_kube_claims_namespace(&g->claims, &at->addr)) {
+				*ret = at->addr;
+				return true;
+			}
+	return false;
+}
+
 static bool grants_choose(struct grants *g, struct lb_kube_service *s, int family,
 			  struct lb_addr *ret)
 {
@@ -93,11 +116,8 @@ static bool grants_choose(struct grants *g, struct lb_kube_service *s, int famil
 		return true;
 	if (asks || !s->ports_count)
 		return false;
-	while (lb_kube_pool_next(&g->store->options->pool, family, &g->unused[family])) {
-		*ret = g->unused[family].addr;
-		if (!lb_kube_claims_namespace(&g->claims, ret))
-			return true;
-	}
+	if (grants_find_free(g, family, ret))
+		return true;
 	grants_complain(s, "NoAddress", "the pool has no free IPv%d address", family ? 6 : 4);
 	return false;
 }
@@ -122,11 +142,12 @@ static bool grants_list_hosts(const struct grants *g, const struct lb_kube_endpo
 {
 	const size_t before = json_array_size(ingress);
 
-	for (size_t i = 0; i < g->hosts.count; i++) {
+	for (size_t i = 0; i < g->hosts.count && json_array_size(ingress) < before + HOSTS_MAX;
+	     i++) {
 		const struct lb_kube_endpoint *host = &g->hosts.all[i];
 
 		if (lb_kube_family(&host->addr) == family &&
-		    lb_kube_endpoints_role(pods, host->node) == LB_KUBE_ROLE_ATTRACT)
+		    lb_kube_endpoints_attract(pods, host->node))
 			grants_list(ingress, &host->addr, ports);
 	}
 	return json_array_size(ingress) > before;
@@ -168,6 +189,14 @@ static void grants_read_members(struct grants *g)
 	lb_kube_endpoints_select(&g->hosts, "");
 }
 
+/* If another Service got such a port, the endpoints of <s> would lead back to the load balancer. */
+static void grants_read_targets(struct grants *g, const struct lb_kube_service *s)
+{
+	for (size_t i = 0; i < s->targets_count; i++)
+		lb_port_set_add(&g->targets[s->targets[i].udp], s->targets[i].number,
+				s->targets[i].number);
+}
+
 /* --- all Services ----------------------------------------------------------------------------- */
 
 /* Whether <s> has an address that only the pool of another member may explain. */
@@ -205,8 +234,13 @@ void lb_kube_grants_decide(struct lb_kube_store *store)
 	struct grants g = {store, lb_kube_claims_read(store)};
 
 	grants_read_members(&g);
-	for (size_t i = 0; i < store->count; i++)
-		lb_kube_claims_add(&g.claims, store->services[i], store->services[i]->promise);
+	for (size_t i = 0; i < store->count; i++) {
+		const struct lb_kube_service *s = store->services[i];
+
+		lb_kube_claims_add(&g.claims, s, s->promise);
+		if (!store->options->pool.count)
+			grants_read_targets(&g, s);
+	}
 	for (int asks = 1; asks >= 0; asks--)
 		for (size_t i = 0; i < store->count; i++) {
 			struct lb_kube_service *s = store->services[i];

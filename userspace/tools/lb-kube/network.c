@@ -11,6 +11,8 @@
 
 /* The connections of a removed rule drain for 30 s by default, and need their address. */
 #define UNUSED_MS 40000u
+/* The next node has to announce an address before this one withdraws it. */
+#define UNWANTED_MS 2000u
 
 static void network_collect(void *set, const struct lb_addr *addr)
 {
@@ -36,25 +38,13 @@ static int network_set(const struct lb_kube_network *n, enum lb_marked_list list
 	return first;
 }
 
-static json_t *network_with_role(const struct lb_kube_network *n, enum lb_kube_role least)
-{
-	json_t *set = json_object();
-	const json_t *role;
-	const char *text;
-
-	json_object_foreach (n->roles, text, role)
-		if (json_integer_value(role) >= least)
-			json_object_set(set, text, json_true());
-	return set;
-}
-
 /* Only a node has the DNAT rules of hostPorts and externalIPs, and conntrack anyway. */
 static int network_fence(const struct lb_kube_network *n, json_t *on_lo, bool yields)
 {
 	LB_AUTO_FREE char *table = lb_kube_format("lb-kube-%u", n->options->table);
 	struct lb_fence f = {table, .open = n->open, .open_count = n->open_count,
 			     .bars_dnat = *n->options->node, .yields = yields};
-	json_auto_t *all = network_with_role(n, LB_KUBE_ROLE_NONE);
+	json_auto_t *all = json_copy(n->addresses);
 	const json_t *value;
 	const char *text;
 	int err;
@@ -67,30 +57,32 @@ static int network_fence(const struct lb_kube_network *n, json_t *on_lo, bool yi
 	return err;
 }
 
-/* Adds to <held> the addresses of <on_lo> that have lost their rules only recently. */
-static void network_keep_unused(struct lb_kube_network *n, json_t *on_lo, json_t *held)
+/* Adds to <wanted> those of <present> that it has lacked for less than <ms>, as *since records. */
+static void network_linger(json_t **since, json_t *present, json_t *wanted, uint32_t ms)
 {
-	const uint64_t now_ms = lb_clock_ms();
-	json_t *unused = json_object();
+	const json_int_t now_ms = lb_clock_ms();
+	json_t *lingering = json_object();
 	const json_t *value;
 	const char *text;
 
-	json_object_foreach (on_lo, text, value) {
-		const uint64_t since_ms =
-			(uint64_t)json_integer_value(json_object_get(n->unused, text)) ?: now_ms;
+	json_object_foreach (present, text, value) {
+		const json_int_t since_ms =
+			json_integer_value(json_object_get(*since, text)) ?: now_ms;
 
-		if (!json_object_get(n->roles, text) && now_ms - since_ms < UNUSED_MS)
-			json_object_set_new(unused, text, json_integer(since_ms));
+		if (!json_object_get(wanted, text) && now_ms - since_ms < ms)
+			json_object_set_new(lingering, text, json_integer(since_ms));
 	}
-	json_object_update(held, unused);
-	lb_kube_replace(&n->unused, unused);
+	json_object_update(wanted, lingering);
+	lb_kube_replace(since, lingering);
 }
 
-static int network_announce(const struct lb_kube_network *n, json_t *wanted)
+static int network_announce(struct lb_kube_network *n, json_t *wanted)
 {
 	json_auto_t *routes = json_object();
 	int err = lb_marked_each(LB_MARKED_ROUTES, n->options->table, network_collect, routes);
 
+	if (wanted)
+		network_linger(&n->unwanted, routes, wanted, UNWANTED_MS);
 	err = err ?: network_set(n, LB_MARKED_ROUTES, routes, wanted, false);
 	return err ?: network_set(n, LB_MARKED_ROUTES, wanted, routes, true);
 }
@@ -98,8 +90,8 @@ static int network_announce(const struct lb_kube_network *n, json_t *wanted)
 /* An address that cannot go on lo, as without IPv6, is not announced, and holds up no other. */
 static int network_hold(struct lb_kube_network *n, json_t *on_lo)
 {
-	json_auto_t *held = network_with_role(n, LB_KUBE_ROLE_HOLD);
-	json_auto_t *announced = network_with_role(n, LB_KUBE_ROLE_ATTRACT);
+	json_auto_t *held = json_copy(n->addresses);
+	json_auto_t *announced = json_object();
 	const json_t *value;
 	const char *text;
 	int last = 0;
@@ -110,11 +102,11 @@ static int network_hold(struct lb_kube_network *n, json_t *on_lo)
 				  ? 0
 				  : lb_marked_set(LB_MARKED_ON_LO, n->options->table, &addr, true);
 
-		if (err)
-			json_object_del(announced, text);
+		if (!err && json_is_true(value))
+			json_object_set(announced, text, json_true());
 		last = err ?: last;
 	}
-	network_keep_unused(n, on_lo, held);
+	network_linger(&n->unused, on_lo, held, UNUSED_MS);
 	last = network_announce(n, announced) ?: last;
 	return network_set(n, LB_MARKED_ON_LO, on_lo, held, false) ?: last;
 }
@@ -124,7 +116,7 @@ void lb_kube_network_repair(struct lb_kube_network *n, bool in_charge)
 	json_auto_t *on_lo = json_object();
 	int err, fence_err;
 
-	if (!n->roles)
+	if (!n->addresses)
 		return;
 	err = lb_marked_each(LB_MARKED_ON_LO, n->options->table, network_collect, on_lo);
 	fence_err = err ? 0 : network_fence(n, on_lo, !in_charge);
@@ -139,35 +131,57 @@ void lb_kube_network_repair(struct lb_kube_network *n, bool in_charge)
 	n->err = err;
 }
 
-/* An address attracts clients if all its rules can serve them, and is held if any rule needs it. */
-void lb_kube_network_follow(struct lb_kube_network *n, const struct lb_kube_store *store)
+/* Of the Services that share an address, the oldest one with the policy Local decides. */
+static json_t *network_choose_addresses(const struct lb_kube_store *store)
+{
+	json_auto_t *local = json_object();
+	json_t *all = json_object();
+
+	for (struct lb_kube_cursor at = {store}; lb_kube_next_written(&at);) {
+		const char *text = LB_KUBE_HOST(&at.rule->listen);
+		const json_t *decided = json_object_get(local, text);
+
+		json_object_set(all, text, json_true());
+		if (at.service->local && !decided)
+			json_object_set(local, text, json_boolean(at.rule->attracts));
+		if (json_is_true(decided) && !at.rule->attracts)
+			lb_kube_complain(at.service, LB_KUBE_STEP_HOST, "NoLocalPod",
+					 "%s attracts the shared address %s but has no ready pod, "
+					 "so pods may see the node as the client",
+					 store->options->node, text);
+	}
+	json_object_update(all, local);
+	return all;
+}
+
+/* Returns whether the list has changed. */
+static bool network_list_ports(struct lb_kube_network *n, const struct lb_kube_store *store)
 {
 	LB_AUTO_FREE struct lb_fence_port *was = LB_TAKE_PTR(n->open);
 	const size_t was_count = n->open_count;
-	json_t *roles;
 	bool same = true;
 
-	if (!n->options->pool.count)
-		return;
-	roles = json_object();
 	n->open_count = 0;
 	for (struct lb_kube_cursor at = {store}; lb_kube_next_written(&at);) {
 		const struct lb_fence_port port = {at.rule->listen,
 						   at.rule->udp ? IPPROTO_UDP : IPPROTO_TCP};
-		const char *text = LB_KUBE_HOST(&port.addr);
-		const json_t *other = json_object_get(roles, text);
-		const bool differs = other && json_integer_value(other) != at.rule->role;
 
-		json_object_set_new(roles, text,
-				    json_integer(differs ? LB_KUBE_ROLE_HOLD : at.rule->role));
 		same = same && n->open_count < was_count &&
 		       was[n->open_count].protocol == port.protocol &&
 		       lb_addr_equal(&was[n->open_count].addr, &port.addr);
 		LB_KUBE_APPEND(n->open, n->open_count, port);
 	}
-	same = same && n->open_count == was_count && json_equal(roles, n->roles);
-	lb_kube_replace(&n->roles, roles);
-	if (!same)
+	return !same || n->open_count != was_count;
+}
+
+void lb_kube_network_follow(struct lb_kube_network *n, const struct lb_kube_store *store)
+{
+	json_auto_t *was = LB_TAKE_PTR(n->addresses);
+
+	if (!n->options->pool.count)
+		return;
+	n->addresses = network_choose_addresses(store);
+	if (network_list_ports(n, store) || !json_equal(was, n->addresses))
 		lb_kube_network_repair(n, true);
 }
 
@@ -186,7 +200,7 @@ static void network_on_socket(void *arg, const struct lb_addr *addr, uid_t uid)
 
 void lb_kube_network_clear(struct lb_kube_network *n, uid_t daemon)
 {
-	json_auto_t *on_lo = json_object(), *all = network_with_role(n, LB_KUBE_ROLE_NONE);
+	json_auto_t *on_lo = json_object(), *all = json_copy(n->addresses) ?: json_object();
 	struct users users = {all, daemon};
 	int err;
 
@@ -198,7 +212,7 @@ void lb_kube_network_clear(struct lb_kube_network *n, uid_t daemon)
 	err = err ?: lb_listening_each(IPPROTO_UDP, network_on_socket, &users);
 	if (users.found)
 		return;
-	lb_kube_replace(&n->roles, NULL);
+	lb_kube_replace(&n->addresses, NULL);
 	err = err ?: network_announce(n, NULL);
 	err = err ?: network_set(n, LB_MARKED_ON_LO, on_lo, NULL, false);
 	err = err ?: network_fence(n, NULL, false);
@@ -220,7 +234,8 @@ int lb_kube_network_open(struct lb_kube_network *n, const struct lb_kube_options
 
 void lb_kube_network_close(struct lb_kube_network *n)
 {
-	json_decref(n->roles);
+	json_decref(n->addresses);
 	json_decref(n->unused);
+	json_decref(n->unwanted);
 	free(n->open);
 }

@@ -13,9 +13,9 @@
 #define CONFIG      "/etc/layer4-lb/lb.yaml"
 #define SOCKET      "/run/layer4-lb/admin.sock"
 /*
- * ssh, BGP, etcd, Kubernetes and node ports. A Service could take them while their program is down.
+ * ssh, BGP, etcd, pod networks, Kubernetes and node ports. A Service could take them while their program is down.
  */
-#define RESERVED "22,179,2379-2380,6443,10248-10259,30000-32767"
+#define RESERVED "22,179,2379-2380,4240,4789,5473,6081,6443,8472,10248-10259,30000-32767"
 #define TABLE    "4747"
 #define LETTERS  "abcdefghijklmnopqrstuvwxyz0123456789"
 
@@ -32,7 +32,7 @@ const char lb_kube_usage[] =
 	"  --table NUMBER         routing table for the addresses to announce (" TABLE ")\n"
 	"  --node-ports           send clients to node ports instead of pods\n"
 	"  --reserved-ports LIST  ports that no Service gets\n"
-	"                         (" RESERVED ")\n"
+	"      (" RESERVED ")\n"
 	"  --class NAME           the Services' loadBalancerClass (" CLASS ")\n"
 	"  --namespace NAME       namespace for the Leases of lb-kube (" CLASS ")\n"
 	"  --server URL           the API server (default: that of this pod)\n"

@@ -50,8 +50,7 @@ static json_t *output_shared(const struct lb_kube_store *store)
 
 	for (struct lb_kube_cursor at = {store};
 	     lb_kube_next_written(&at) && json_object_size(shared) < SHARED_MAX;)
-		if (at.rule->role != LB_KUBE_ROLE_NONE)
-			json_object_set(shared, LB_KUBE_HOST(&at.rule->listen), json_true());
+		json_object_set(shared, LB_KUBE_HOST(&at.rule->listen), json_true());
 	lb_addr_from_bytes(&first, store->options->pool.ranges[0].first, 0);
 	if (!json_object_size(shared))
 		json_object_set(shared, LB_KUBE_HOST(&first), json_true());

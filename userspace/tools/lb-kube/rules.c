@@ -6,13 +6,15 @@
 
 #include "base/hash.h"
 #include "config/rule_config.h"
-#include "config/yaml.h"
+#include "tools/lb-kube/capacity.h"
 #include "tools/lb-kube/endpoints.h"
 
 #define BACKEND_NAME_MAX 63
 #define DNS_PORT         53
-#define WEIGHT_MAX       256u
-#define NAME_LETTERS     "abcdefghijklmnopqrstuvwxyz0123456789.-"
+/* With more backends, a table of source_hash is ten times as large. */
+#define SMALL_HASH_MAX 655u
+#define WEIGHT_MAX     256u
+#define NAME_LETTERS   "abcdefghijklmnopqrstuvwxyz0123456789.-"
 
 #define rules_complain(s, ...) lb_kube_complain(s, LB_KUBE_STEP_RULES, __VA_ARGS__)
 
@@ -37,6 +39,10 @@ static void rules_drop_forbidden(const struct draft *d, struct lb_kube_endpoints
 	for (size_t i = 0; i < e->count; i++) {
 		const struct lb_addr *addr = &e->all[i].addr;
 
+		if (lb_kube_claims_is_host(d->claims, addr))
+			LB_KUBE_APPEND(d->service->targets, d->service->targets_count,
+				       (struct lb_kube_port){.number = lb_addr_port(addr),
+							     .udp = d->port->udp});
 		if (!lb_kube_is_routable(addr))
 			rules_complain(d->service, "EndpointIgnored",
 				       "%s is a loopback, link-local or otherwise special address",
@@ -132,14 +138,47 @@ static void rules_name(const struct draft *d, char name[LB_KUBE_RULE_NAME_MAX + 
 			 s->name, lb_hash_name(s->name), port);
 }
 
-/* A pod that connects to itself, or to a neighbour on a bridge, appears with the node's address. */
-static void rules_keep_client_address(const struct draft *d, json_t *rule)
+static bool rules_has_member_with_pod(const struct draft *d, const struct lb_kube_endpoints *e)
+{
+	const json_t *member;
+	const char *name;
+
+	json_object_foreach (d->claims->store->members, name, member)
+		if (lb_kube_endpoints_attract(e, lb_kube_text(member, LB_KUBE_MEMBER_NODE)))
+			return true;
+	return false;
+}
+
+/*
+ * Applies `externalTrafficPolicy: Local`. A node without a pod still gets its own clients at an
+ * address of the pool, and sends them to other nodes, as kube-proxy does. A pod that connects to
+ * itself, or to a neighbour on a bridge, appears with the node's address.
+ */
+static void rules_select_local(const struct draft *d, struct lb_kube_endpoints *e, json_t *rule)
 {
 	const struct lb_addr *own = &d->options->address[d->family];
 
+	if (!rules_has_member_with_pod(d, e))
+		rules_complain(d->service, "NoLocalPod",
+			       "no node with a ready pod runs the load balancer");
+	if (d->options->pool.count && !lb_kube_endpoints_serve(e, d->options->node)) {
+		lb_kube_endpoints_select(e, "");
+		return;
+	}
+	lb_kube_endpoints_select(e, d->options->node);
 	json_object_set_new(
 		rule, "source",
 		json_pack("[s,s*]", "client", own->sa.sa_family ? LB_KUBE_HOST(own) : NULL));
+}
+
+/* A client on this host has the listening address as its source. NULL: all clients may connect. */
+static json_t *rules_allow_list(const struct draft *d, const struct lb_addr *listen)
+{
+	json_t *list = json_copy(d->service->ranges[d->family]);
+
+	if (d->options->pool.count && d->service->admits_host[d->family])
+		json_array_append_new(list, json_string(LB_KUBE_HOST(listen)));
+	return list;
 }
 
 /*
@@ -175,6 +214,20 @@ static size_t rules_count_values(json_t *value)
 	return count;
 }
 
+static void rules_print(const struct draft *d, json_t *rule, struct lb_kube_rule *r)
+{
+	const size_t backends = json_array_size(json_object_get(rule, "backends"));
+
+	r->text = lb_kube_must(json_dumps(rule, JSON_COMPACT));
+	r->size[LB_KUBE_RULES] = 1;
+	r->size[LB_KUBE_VALUES] = rules_count_values(rule);
+	r->size[LB_KUBE_BYTES] = strlen(r->text);
+	if (d->service->hashes)
+		r->size[LB_KUBE_HASHES] = backends > SMALL_HASH_MAX ? 10 : 1;
+	if (json_object_get(rule, "health_check"))
+		r->size[LB_KUBE_CHECKS] = backends;
+}
+
 /* An address of the pool goes on lo only when the daemon listens there: hence nonlocal_bind. */
 static struct lb_kube_rule rules_build_one(const struct draft *d, struct lb_addr listen)
 {
@@ -187,24 +240,28 @@ static struct lb_kube_rule rules_build_one(const struct draft *d, struct lb_addr
 
 	rules_name(d, r.name);
 	lb_addr_set_port(&r.listen, d->port->number);
-	rule = json_pack("{s:s,s:s,s:b,s:O*}", "name", r.name, "listen", LB_KUBE_ADDR(&r.listen),
-			 "nonlocal_bind", true, "allow_list", s->ranges[d->family]);
+	rule = json_pack("{s:s,s:s,s:b,s:o*}", "name", r.name, "listen", LB_KUBE_ADDR(&r.listen),
+			 "nonlocal_bind", true, "allow_list", rules_allow_list(d, &listen));
 	/* Otherwise each query would hold a local port for minutes. */
 	if (r.udp && d->port->number == DNS_PORT)
 		json_object_set_new(rule, "udp", json_pack("{s:i}", "answers", 1));
 	json_object_update(rule, s->settings[r.udp]);
+	/* Only missing answers show that the node of a pod has died. */
+	if (json_object_get(rule, "udp"))
+		json_object_set_new(rule, "passive_health",
+				    json_pack("{s:b}", "connects_only", false));
 	rules_drop_forbidden(d, &e);
-	r.role = lb_kube_endpoints_role(&e, node);
-	lb_kube_endpoints_select(&e, node);
+	r.attracts = lb_kube_endpoints_attract(&e, node);
 	if (*node)
-		rules_keep_client_address(d, rule);
+		rules_select_local(d, &e, rule);
+	else
+		lb_kube_endpoints_select(&e, "");
 	if (d->options->node_ports) {
 		rules_check_nodes(d, e.count && e.all[0].state == LB_KUBE_READY, rule);
 		rules_use_node_ports(d, &e);
 	}
 	json_object_set_new(rule, "backends", rules_backends(d, &e));
-	r.values = rules_count_values(rule);
-	r.text = lb_kube_must(json_dumps(rule, JSON_COMPACT));
+	rules_print(d, rule, &r);
 	return r;
 }
 
@@ -218,90 +275,64 @@ static bool rules_may_open(const struct draft *d, const struct lb_addr *addr)
 	       !strcmp(lb_kube_claims_owner(d->claims, addr, d->port) ?: "", s->key);
 }
 
+static struct lb_addr rules_address(const struct lb_kube_options *o,
+				    const struct lb_kube_service *s, int family)
+{
+	return o->pool.count ? lb_kube_claimed_address(s, family) : o->address[family];
+}
+
+static uint64_t rules_hash_granted(const struct lb_kube_claims *claims, struct lb_kube_service *s)
+{
+	const struct lb_kube_options *o = claims->store->options;
+	uint64_t hash = 0;
+
+	for (int f = 0; f < LB_KUBE_FAMILIES; f++) {
+		const struct lb_addr addr = rules_address(o, s, f);
+
+		for (size_t i = 0; i < s->ports_count; i++)
+			hash = lb_hash_mix(
+				hash + 1 +
+				rules_may_open(&(struct draft){claims, o, s, &s->ports[i], f},
+					       &addr));
+	}
+	return hash;
+}
+
+bool lb_kube_rules_depend(const struct lb_kube_claims *claims, struct lb_kube_service *s)
+{
+	return s->targets_count || s->granted != rules_hash_granted(claims, s);
+}
+
 void lb_kube_rules_build(const struct lb_kube_claims *claims, struct lb_kube_service *s)
 {
 	const struct lb_kube_options *o = claims->store->options;
+	const size_t limit = lb_kube_capacities[LB_KUBE_VALUES].limit;
 	size_t values = 0;
 
 	lb_kube_service_drop_rules(s);
 	json_object_clear(s->problems[LB_KUBE_STEP_RULES]);
 	s->outdated = false;
+	if (lb_kube_endpoints_exist(claims->store, s))
+		s->targets_count = 0;
+	s->granted = rules_hash_granted(claims, s);
 	for (int f = 0; f < LB_KUBE_FAMILIES; f++) {
-		const struct lb_addr addr =
-			o->pool.count ? lb_kube_claimed_address(s, f) : o->address[f];
+		const struct lb_addr addr = rules_address(o, s, f);
 
-		for (size_t i = 0; i < s->ports_count && values <= LB_KUBE_VALUES_MAX; i++) {
+		for (size_t i = 0; i < s->ports_count && values <= limit; i++) {
 			const struct draft d = {claims, o, s, &s->ports[i], f};
 			struct lb_kube_rule r;
 
 			if (!rules_may_open(&d, &addr))
 				continue;
 			r = rules_build_one(&d, addr);
-			values += r.values;
+			values += r.size[LB_KUBE_VALUES];
 			LB_KUBE_APPEND(s->rules, s->rules_count, r);
 		}
 	}
-	if (values > LB_KUBE_VALUES_MAX) {
+	if (values > limit) {
 		rules_complain(
 			s, "TooLarge",
 			"it is not served: its ports have too many endpoints or source ranges");
 		lb_kube_service_drop_rules(s);
 	}
-}
-
-/* --- limits ----------------------------------------------------------------------------------- */
-
-enum measure { RULES, VALUES, BYTES };
-
-struct size {
-	size_t amount, index;
-};
-
-static size_t rules_measure(const struct lb_kube_service *s, enum measure m)
-{
-	size_t sum = 0;
-
-	for (size_t i = 0; i < s->rules_count; i++)
-		if (!s->rules[i].left_out)
-			sum += m == RULES    ? 1
-			       : m == VALUES ? s->rules[i].values
-					     : strlen(s->rules[i].text);
-	return sum;
-}
-
-static int rules_compare_sizes(const void *one, const void *other)
-{
-	const struct size *a = one, *b = other;
-
-	return (a->amount != b->amount ? a->amount < b->amount : a->index < b->index) ? -1 : 1;
-}
-
-static void rules_fit_limit(const struct lb_kube_store *store, enum measure m, size_t limit)
-{
-	LB_AUTO_FREE struct size *sizes = lb_kube_must(calloc(store->count + 1, sizeof(*sizes)));
-	size_t sum = 0;
-
-	for (size_t i = 0; i < store->count; i++) {
-		sizes[i] = (struct size){rules_measure(store->services[i], m), i};
-		sum += sizes[i].amount;
-	}
-	if (sum > limit)
-		qsort(sizes, store->count, sizeof(*sizes), rules_compare_sizes);
-	for (size_t i = store->count; sum > limit && i--; sum -= sizes[i].amount) {
-		struct lb_kube_service *s = store->services[sizes[i].index];
-
-		for (size_t r = 0; r < s->rules_count; r++)
-			s->rules[r].left_out = true;
-		lb_kube_complain(s, LB_KUBE_STEP_HOST, "TooLarge",
-				 "%s has too many %s, and leaves out the largest Services",
-				 lb_kube_host_name(store->options),
-				 m == RULES ? "rules" : "backends and source ranges");
-	}
-}
-
-void lb_kube_rules_fit(const struct lb_kube_store *store)
-{
-	rules_fit_limit(store, RULES, LB_KUBE_RULES_MAX);
-	rules_fit_limit(store, VALUES, LB_KUBE_VALUES_MAX);
-	rules_fit_limit(store, BYTES, LB_KUBE_BYTES_MAX);
 }

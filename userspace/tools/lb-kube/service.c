@@ -56,7 +56,8 @@ json_t *lb_kube_service_reduce(const struct lb_kube_options *o, const json_t *ob
 	return kept;
 }
 
-static bool service_add_ranges(struct lb_kube_service *s, const char *list)
+static bool service_add_ranges(struct lb_kube_service *s, const struct lb_kube_options *o,
+			       const char *list)
 {
 	json_auto_t *words = lb_kube_words(list);
 	const json_t *word;
@@ -72,22 +73,25 @@ static bool service_add_ranges(struct lb_kube_service *s, const char *list)
 					 json_string_value(word));
 			return false;
 		}
-		for (int f = 0; f < LB_KUBE_FAMILIES; f++)
+		for (int f = 0; f < LB_KUBE_FAMILIES; f++) {
 			s->ranges[f] = s->ranges[f] ?: json_array();
+			s->admits_host[f] |= o->address[f].sa.sa_family &&
+					     lb_prefix_find(&prefix, 1, &o->address[f]);
+		}
 		json_array_append_new(s->ranges[prefix.family == AF_INET6],
 				      json_string(lb_prefix_format(&prefix, text)));
 	}
 	return true;
 }
 
-static bool service_read_ranges(struct lb_kube_service *s)
+static bool service_read_ranges(struct lb_kube_service *s, const struct lb_kube_options *o)
 {
 	const json_t *range;
 
 	lb_kube_each (range, lb_kube_at(s->object, "spec.loadBalancerSourceRanges"))
-		if (!service_add_ranges(s, json_string_value(range) ?: "?"))
+		if (!service_add_ranges(s, o, json_string_value(range) ?: "?"))
 			return false;
-	return s->ranges[0] || service_add_ranges(s, lb_kube_text(s->object, "ranges"));
+	return s->ranges[0] || service_add_ranges(s, o, lb_kube_text(s->object, "ranges"));
 }
 
 static void service_read_addresses(struct lb_kube_service *s, const struct lb_kube_options *o)
@@ -163,6 +167,8 @@ static void service_forget(struct lb_kube_service *s)
 	memset(s->requested, 0, sizeof(s->requested));
 	lb_kube_replace(&s->promise, NULL);
 	json_object_clear(s->problems[LB_KUBE_STEP_SPEC]);
+	memset(s->admits_host, 0, sizeof(s->admits_host));
+	s->hashes = s->sends_header = false;
 	s->ports_count = 0;
 	s->write_ms = 0;
 }
@@ -182,7 +188,7 @@ void lb_kube_service_read(struct lb_kube_service *s, const struct lb_kube_option
 	service_read_addresses(s, o);
 	lb_kube_each (port, lb_kube_at(object, "spec.ports"))
 		service_read_port(s, o, port);
-	if (!service_read_ranges(s))
+	if (!service_read_ranges(s, o))
 		return;
 	for (size_t i = 0; i < s->ports_count; i++) {
 		const bool udp = s->ports[i].udp;
@@ -190,8 +196,7 @@ void lb_kube_service_read(struct lb_kube_service *s, const struct lb_kube_option
 		if (!is_read[udp])
 			s->settings[udp] = service_read_settings(s, udp);
 		is_read[udp] = true;
-		if (s->ports[i].node_port && !o->node_ports &&
-		    (s->ranges[0] || json_object_get(s->settings[udp], "proxy_protocol")))
+		if (s->ports[i].node_port && !o->node_ports && (s->ranges[0] || s->sends_header))
 			service_complain(s, "NodePortsOpen",
 					 "clients of the node ports bypass source ranges and PROXY "
 					 "header: set allocateLoadBalancerNodePorts to false, and "
@@ -229,6 +234,7 @@ void lb_kube_service_free(struct lb_kube_service *s)
 	json_decref(s->object);
 	free(s->rules);
 	free(s->ports);
+	free(s->targets);
 	free(s->key);
 	free(s);
 }

@@ -23,20 +23,23 @@ struct lb_kube_port {
 	bool udp;
 };
 
-/* What this host is to do for an address. A later value does more. */
-enum lb_kube_role {
-	LB_KUBE_ROLE_NONE,    /* even this host's own clients have to go to another node */
-	LB_KUBE_ROLE_HOLD,    /* it has the address, for open connections */
-	LB_KUBE_ROLE_ATTRACT, /* it also gets new clients */
+/* What a rule costs the daemon: see capacity.c. */
+enum lb_kube_measure {
+	LB_KUBE_RULES,
+	LB_KUBE_VALUES, /* nodes of YAML */
+	LB_KUBE_BYTES,
+	LB_KUBE_HASHES,
+	LB_KUBE_CHECKS,
+	LB_KUBE_MEASURES,
 };
 
 struct lb_kube_rule {
 	char name[LB_KUBE_RULE_NAME_MAX + 1];
 	struct lb_addr listen;
 	bool udp;
-	enum lb_kube_role role;
+	bool attracts; /* this host should get its new clients */
 	char *text;    /* one line of JSON */
-	size_t values; /* how many nodes of YAML that is */
+	size_t size[LB_KUBE_MEASURES];
 	bool left_out; /* of the output */
 };
 
@@ -48,9 +51,11 @@ struct lb_kube_service {
 	size_t ports_count;
 	bool families[LB_KUBE_FAMILIES];
 	struct lb_addr requested[LB_KUBE_FAMILIES];
-	json_t *ranges[LB_KUBE_FAMILIES]; /* the clients that may connect; NULL: all */
-	json_t *settings[2];              /* keys of its rules, by <udp>; NULL: no port may open */
-	bool local;                       /* externalTrafficPolicy */
+	json_t *ranges[LB_KUBE_FAMILIES];   /* the clients that may connect; NULL: all */
+	bool admits_host[LB_KUBE_FAMILIES]; /* a range has the address of this host */
+	json_t *settings[2];       /* keys of its rules, by <udp>; NULL: no port may open */
+	bool local;                /* externalTrafficPolicy */
+	bool hashes, sends_header; /* its annotations ask for source_hash, and for PROXY */
 
 	/* The list `ingress` that the writer gives to this version of <object>; NULL: none. */
 	json_t *promise;
@@ -58,8 +63,14 @@ struct lb_kube_service {
 
 	struct lb_kube_rule *rules;
 	size_t rules_count;
-	bool outdated;   /* the rules have to be built again */
-	json_t *blocked; /* see blocks.h */
+	bool outdated; /* the rules have to be built again */
+		       /*
+	 * Ports of its endpoints at members' addresses. They stay while it has no endpoint at all.
+	 */
+	struct lb_kube_port *targets;
+	size_t targets_count;
+	uint64_t granted; /* a hash of the ports for which rules were built */
+	json_t *blocked;  /* see blocks.h */
 
 	json_t *problems[LB_KUBE_STEPS]; /* message -> reason */
 	json_t *reported;                /* message -> time of its Event */

@@ -4,9 +4,16 @@
 
 #define EXCLUDED "node.kubernetes.io/exclude-from-external-load-balancers"
 
-static void store_outdate_all(struct lb_kube_store *store)
+static void store_outdate_claims(struct lb_kube_store *store)
 {
 	store->grants_outdated = store->claims_outdated = store->output_outdated = true;
+}
+
+static void store_outdate_all(struct lb_kube_store *store)
+{
+	store_outdate_claims(store);
+	for (size_t i = 0; i < store->count; i++)
+		store->services[i]->outdated = true;
 }
 
 static void store_put(json_t *map, const char *key, json_t *value)
@@ -97,7 +104,7 @@ void lb_kube_store_set_service(void *arg, const char *key, const json_t *was, js
 	else if (ours)
 		store_add(store, key, is);
 	store_put(store->foreign, key, ours ? NULL : json_object_get(is, "ingress"));
-	store_outdate_all(store);
+	store_outdate_claims(store);
 }
 
 bool lb_kube_next_rule(struct lb_kube_cursor *at)

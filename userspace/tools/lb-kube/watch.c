@@ -73,6 +73,8 @@ static void watch_end_list(struct lb_kube_watch *w)
 		watch_set(w, key, object);
 	lb_kube_replace(&w->listed, NULL);
 	w->lists++;
+	if (w->request.failures)
+		lb_info("has a complete list, and begins to %s", w->kind.task);
 }
 
 static void watch_on_page(struct lb_kube_request *r, int status, json_t *page)
@@ -94,8 +96,10 @@ static void watch_on_page(struct lb_kube_request *r, int status, json_t *page)
 	}
 	lb_kube_each (item, items) {
 		LB_AUTO_FREE char *key = watch_key(item);
+		json_auto_t *is = w->kind.reduce(w->kind.arg, item);
+		json_t *was = json_object_get(w->objects, key);
 
-		json_object_set_new(w->listed, key, w->kind.reduce(w->kind.arg, item));
+		json_object_set(w->listed, key, json_equal(was, is) ? was : is);
 	}
 	watch_move(w, *next ? next : version);
 	if (!*next)
