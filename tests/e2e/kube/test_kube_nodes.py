@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
 """Two nodes: their addresses, the writer's Lease, and packets that they pass to each other."""
+import functools
 import json
 import os
 import random
@@ -173,3 +174,11 @@ def test_an_address_moves_without_cutting_a_connection(kube, folder):
     kube.route_through(2)
     assert [ask(flow) for flow in flows] == before
     assert kube.ask(web.address()).peer == "10.81.1.3"
+
+
+def test_with_affinity_all_nodes_choose_the_same_pod(kube):
+    nodes = [kube.node(number).start() for number in (1, 2)]
+    kube.service("web", pods="abcd", sessionAffinity="ClientIP")
+    chosen = [{client: wait(functools.partial(kube.ask, node.addr[4], client=client), "a pod").pod
+               for client in order} for node, order in zip(nodes, ((0, 1, 2), (0, 2, 1)))]
+    assert chosen[0] == chosen[1]

@@ -131,7 +131,8 @@ def test_affinity_keeps_a_client_at_its_pod_while_endpoints_change(kube):
         return [kube.served(ADDR[4], 80, protocol, client=client)
                 for protocol in ("TCP", "UDP") for client in (0, 1)]
     kube.node().start()
-    web = kube.service("web", BOTH, "cd", sessionAffinity="ClientIP")
+    web = kube.service("web", BOTH, "cd", sessionAffinity="ClientIP",
+                       annotations={"balance": "roundrobin"})
     kube.settle(web)
     before = pods()
     assert set(before) == {"c", "d"}
@@ -143,6 +144,7 @@ def test_affinity_keeps_a_client_at_its_pod_while_endpoints_change(kube):
 def test_affinity_has_the_timeout_of_the_service(kube):
     node = kube.node().start()
     kube.service("web", pods="ab", sessionAffinity="ClientIP",
+                 annotations={"balance": "roundrobin"},
                  sessionAffinityConfig={"clientIP": {"timeoutSeconds": 1}})
     first = wait(lambda: kube.ask(ADDR[4]), "a client is served").pod
     wait(lambda: CLIENTS[0][4] not in node.daemon.lbctl("sticky", "default.web.tcp80").stdout,

@@ -12,8 +12,6 @@
 
 #define VALUE_MAX 255
 #define CHECK_MS  5000u
-/* A change of an endpoint computes a table for each port, while other changes wait. */
-#define HASHED_PORTS_MAX 32u
 /* That of kube-proxy's conntrack entries. The daemon's own default would surprise its users. */
 #define IDLE "24h"
 
@@ -103,7 +101,7 @@ static bool annotations_check_rule(struct lb_kube_service *s, const struct annot
 		return annotations_refuse(s, a, notices.items[0].text);
 	config = lb_kube_must(config);
 	hashes = config->rules[0].balance == LB_BALANCE_SOURCE_HASH;
-	if (hashes && s->ports_count > HASHED_PORTS_MAX)
+	if (hashes && s->ports_count > LB_KUBE_HASHED_PORTS_MAX)
 		return annotations_refuse(s, a, "source_hash works for up to 32 ports");
 	s->hashes |= hashes;
 	s->sends_header |= config->rules[0].proxy_protocol != 0;

@@ -143,17 +143,23 @@ static void service_read_port(struct lb_kube_service *s, const struct lb_kube_op
 		LB_KUBE_APPEND(s->ports, s->ports_count, port);
 }
 
+/* Each node has a sticky table of its own. With source_hash, all make the same first choice. */
 static json_t *service_read_settings(struct lb_kube_service *s, bool udp)
 {
 	json_int_t seconds = json_integer_value(
 		lb_kube_at(s->object, "spec.sessionAffinityConfig.clientIP.timeoutSeconds"));
 	json_t *settings = lb_kube_annotations_read(s, udp);
 
-	if (settings && lb_kube_is(s->object, "spec.sessionAffinity", "ClientIP"))
-		json_object_set_new(settings, "sticky",
-				    json_pack("{s:o,s:i}", "ttl_ms",
-					      json_sprintf("%llds", seconds ?: AFFINITY_S),
-					      "ipv6_prefix", 128));
+	if (!settings || !lb_kube_is(s->object, "spec.sessionAffinity", "ClientIP"))
+		return settings;
+	json_object_set_new(settings, "sticky",
+			    json_pack("{s:o,s:i}", "ttl_ms",
+				      json_sprintf("%llds", seconds ?: AFFINITY_S), "ipv6_prefix",
+				      128));
+	if (!json_object_get(settings, "balance") && s->ports_count <= LB_KUBE_HASHED_PORTS_MAX) {
+		json_object_set_new(settings, "balance", json_string("source_hash"));
+		s->hashes = true;
+	}
 	return settings;
 }
 

@@ -7,6 +7,8 @@
 
 #define LB_KUBE_PORTS_MAX     1024u /* of one Service */
 #define LB_KUBE_RULE_NAME_MAX 128
+/* For source_hash, a change of an endpoint computes a table for each port while others wait. */
+#define LB_KUBE_HASHED_PORTS_MAX 32u
 
 /* The step that has found a problem. Each step forgets its problems when it runs again. */
 enum lb_kube_step {
@@ -55,7 +57,7 @@ struct lb_kube_service {
 	bool admits_host[LB_KUBE_FAMILIES]; /* a range has the address of this host */
 	json_t *settings[2];       /* keys of its rules, by <udp>; NULL: no port may open */
 	bool local;                /* externalTrafficPolicy */
-	bool hashes, sends_header; /* its annotations ask for source_hash, and for PROXY */
+	bool hashes, sends_header; /* its rules have source_hash, and a PROXY header */
 
 	/* The list `ingress` that the writer gives to this version of <object>; NULL: none. */
 	json_t *promise;
@@ -64,7 +66,7 @@ struct lb_kube_service {
 	struct lb_kube_rule *rules;
 	size_t rules_count;
 	bool outdated; /* the rules have to be built again */
-		       /*
+	/*
 	 * Ports of its endpoints at members' addresses. They stay while it has no endpoint at all.
 	 */
 	struct lb_kube_port *targets;
