@@ -76,6 +76,8 @@ static __always_inline int passing_on_unknown(struct __sk_buff *skb, struct lb_p
 	const struct lb_passing_network *n = passing_network_of(state, skb->ifindex);
 	const bool tcp = p->key.protocol == IPPROTO_TCP;
 
+	if (!n && !passing_is_passed(p) && passing_is_stub(skb->ifindex))
+		return TC_ACT_UNSPEC;
 	/*
 	 * Usually a peer is the client, or the router. With rx-gro-list it may also have passed
 	 * this segment: only the first of a list gets the new hop limit.

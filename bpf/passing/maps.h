@@ -109,7 +109,16 @@ static __always_inline struct lb_passing_network *passing_network_of(struct lb_p
 {
 	const __u32 *index = bpf_map_lookup_elem(&lb_pass_ifaces, &ifindex);
 
-	return index ? &state->networks[*index % LB_PASSING_NETWORKS] : NULL;
+	if (!index || *index == LB_PASSING_STUB)
+		return NULL;
+	return &state->networks[*index % LB_PASSING_NETWORKS];
+}
+
+static __always_inline bool passing_is_stub(__u32 ifindex)
+{
+	const __u32 *index = bpf_map_lookup_elem(&lb_pass_ifaces, &ifindex);
+
+	return index && *index == LB_PASSING_STUB;
 }
 
 static __always_inline __u32 passing_slot_of(lb_mac_word mac)

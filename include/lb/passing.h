@@ -33,7 +33,7 @@
 
 #define LB_PASSING_PEERS      32u /* each has a *slot*: its bit in all sets of peers */
 #define LB_PASSING_NETWORKS   16u
-#define LB_PASSING_IFACES     256u /* those of networks, and their VRRP interfaces */
+#define LB_PASSING_IFACES     256u /* those of networks, their VRRP interfaces, and stubs */
 #define LB_PASSING_SHARED_MAX 256u
 #define LB_PASSING_SOURCE_MAX 1024u
 #define LB_PASSING_PORTS_MAX  (1u << 20) /* the map takes memory only for those that exist */
@@ -84,6 +84,9 @@ struct lb_passing_probe {
 };
 
 /* --- the state -------------------------------------------------------------------------------- */
+
+/* In place of a network's index: the interface leads into a container, where no peer can be. */
+#define LB_PASSING_STUB 0xffffffffu
 
 /* An Ethernet of this host, and the peers on it. */
 struct lb_passing_network {

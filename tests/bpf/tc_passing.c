@@ -420,6 +420,13 @@ static void an_interface_without_a_network_ends_no_flow_of_a_peer(void **state)
 		announce(&s, 1u << 2);
 		assert_way(udp(&s), NOBODY, "0 dropped");
 	}
+	/* No peer can have the flow of a container. */
+	put(ifaces, &nodes[0].ifindex, &(uint32_t){LB_PASSING_STUB});
+	for (int ipv6 = 0; ipv6 < 2 && begin(); ipv6++) {
+		const struct segment s = segment_to(shared[ipv6], ipv6);
+
+		assert_untouched(tcp(&s));
+	}
 	put(ifaces, &nodes[0].ifindex, &(uint32_t){1});
 }
 

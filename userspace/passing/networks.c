@@ -6,6 +6,9 @@
 
 #include "base/cleanup.h"
 
+/* The first three are networks, and get the room in this order. */
+enum role { ROLE_ADDRESSED, ROLE_UNADDRESSED, ROLE_INNER, ROLE_VRRP, ROLE_STUB };
+
 /* RFC 5798, 7.3. keepalived can use another address, and then usually keeps its own name. */
 static bool networks_looks_like_vrrp(const struct lb_netlink_iface *i)
 {
@@ -25,38 +28,60 @@ static bool networks_is_vrrp(const struct lb_netlink_iface *i, const struct lb_n
 	return false;
 }
 
-static void networks_add(struct lb_passing_networks *to, const struct lb_netlink_iface *i)
+static bool networks_has_only_pairs(const struct lb_passing_host *host, uint32_t bridge)
+{
+	for (size_t n = 0; n < host->count; n++)
+		if (host->ifaces[n].master == bridge && !lb_iface_is_pair(&host->ifaces[n]))
+			return false;
+	return true;
+}
+
+static enum role networks_role_of(const struct lb_passing_host *host, size_t n)
+{
+	const struct lb_netlink_iface *i = &host->ifaces[n];
+
+	if (networks_is_vrrp(i, host->ifaces, host->attached))
+		return ROLE_VRRP;
+	if (host->extents[n] == LB_EXTENT_HOSTS && lb_iface_is_pair(i))
+		return ROLE_STUB;
+	if (host->extents[n] == LB_EXTENT_SUBNET && i->bridge &&
+	    networks_has_only_pairs(host, i->ifindex))
+		return ROLE_INNER;
+	return i->addressed ? ROLE_ADDRESSED : ROLE_UNADDRESSED;
+}
+
+static void networks_add(struct lb_passing_networks *to, const struct lb_netlink_iface *i,
+			 enum role role)
 {
 	struct lb_passing_iface *added = &to->all[to->count];
 
 	if (!i->carrier || !lb_mac_word_of(i->mac))
 		return;
 	if (to->count == LB_PASSING_NETWORKS) {
-		to->too_many |= i->addressed;
+		to->too_many |= role == ROLE_ADDRESSED;
 		return;
 	}
 	*added = (struct lb_passing_iface){i->ifindex, lb_mac_word_of(i->mac)};
 	memcpy(added->name, i->name, sizeof(added->name));
+	added->inner = role == ROLE_INNER;
 	to->count++;
 }
 
-void lb_passing_networks_choose(struct lb_passing_networks *ret,
-				const struct lb_netlink_iface *ifaces, size_t count)
+void lb_passing_networks_choose(struct lb_passing_networks *ret, const struct lb_passing_host *host)
 {
-	const struct lb_netlink_iface *i, *end = ifaces + count;
-
 	*ret = (struct lb_passing_networks){};
-	for (i = ifaces; i < end; i++) {
-		if (!networks_is_vrrp(i, ifaces, count)) {
-			if (i->addressed)
-				networks_add(ret, i);
-		} else if (ret->vrrp_count < LB_ARRAY_SIZE(ret->vrrp)) {
+	for (size_t n = 0; n < host->attached; n++) {
+		const struct lb_netlink_iface *i = &host->ifaces[n];
+		const enum role role = networks_role_of(host, n);
+
+		if (role == ROLE_VRRP && ret->vrrp_count < LB_ARRAY_SIZE(ret->vrrp))
 			ret->vrrp[ret->vrrp_count++] =
 				(struct lb_passing_vrrp){i->ifindex, i->lower};
-		}
+		if (role == ROLE_STUB && ret->stubs_count < LB_ARRAY_SIZE(ret->stubs))
+			ret->stubs[ret->stubs_count++] = i->ifindex;
 	}
-	/* Most interfaces without an address lead to containers, so they get what is left. */
-	for (i = ifaces; i < end; i++)
-		if (!i->addressed && !networks_is_vrrp(i, ifaces, count))
-			networks_add(ret, i);
+	for (enum role role = ROLE_ADDRESSED; role <= ROLE_INNER; role++)
+		for (size_t n = 0; n < host->attached; n++)
+			if (networks_role_of(host, n) == role)
+				networks_add(ret, &host->ifaces[n], role);
 }

@@ -147,6 +147,8 @@ static void passing_apply_networks(struct lb_passing *p, const struct lb_passing
 				rows[count++] =
 					(struct lb_passing_iface_row){networks->vrrp[i].ifindex, n};
 	}
+	for (uint32_t i = 0; i < networks->stubs_count && count < LB_ARRAY_SIZE(rows); i++)
+		rows[count++] = (struct lb_passing_iface_row){networks->stubs[i], LB_PASSING_STUB};
 	(void)passing_check_write(
 		lb_passing_table_fill(p->program, LB_PASSING_TABLE_IFACES, rows, count),
 		"interfaces");
@@ -378,16 +380,24 @@ void lb_passing_report(struct lb_passing *p, struct lb_passing_report *ret)
 static int passing_read_networks(struct lb_passing *p)
 {
 	LB_AUTO_FREE struct lb_netlink_iface *all = calloc(LB_LINKS_MAX, sizeof(*all));
-	int seen = all ? lb_netlink_ifaces(all, LB_LINKS_MAX) : -ENOMEM;
+	LB_AUTO_FREE enum lb_extent *extents = calloc(LB_LINKS_MAX, sizeof(*extents));
+	int seen = all && extents ? lb_netlink_ifaces(all, LB_LINKS_MAX) : -ENOMEM;
 	struct lb_passing_networks networks;
-	size_t count = 0;
+	struct lb_passing_host host = {all, extents};
 
 	if (seen < 0)
 		return seen;
-	for (int i = 0; i < seen; i++)
-		if (lb_passing_program_is_at(p->program, all[i].ifindex))
-			all[count++] = all[i];
-	lb_passing_networks_choose(&networks, all, count);
+	host.count = (size_t)seen;
+	for (size_t i = 0; i < host.count; i++) {
+		const struct lb_netlink_iface iface = all[i];
+
+		if (!lb_passing_program_is_at(p->program, iface.ifindex))
+			continue;
+		all[i] = all[host.attached];
+		all[host.attached++] = iface;
+	}
+	lb_extents_read(extents, all, host.count);
+	lb_passing_networks_choose(&networks, &host);
 	/* Only this thread writes p->networks. */
 	if (networks.too_many && !p->networks.too_many)
 		lb_warn("passing: only %u interfaces can pass packets, up to %s; name those that "

@@ -16,6 +16,8 @@
 #define UDP_MEMBERS_TICKS TICKS(300)
 /* A search that was under way at a change of the ring may skip a peer. */
 #define SETTLING_TICKS TICKS(500)
+/* A bridge floods each probe into all its containers, so a search in vain gets so much slower. */
+#define ALONE_SLOWDOWN 20u
 
 #define WRITE(word, value) __atomic_store_n(&(word), value, __ATOMIC_RELEASE)
 
@@ -30,6 +32,14 @@ bool lb_peers_has_route(const struct lb_passing_peer *peer)
 		if (peer->routes[n].mac)
 			return true;
 	return false;
+}
+
+bool lb_peers_is_alone_on(const struct lb_peers *p, size_t n)
+{
+	for (size_t slot = 0; p->networks[n].inner && slot < LB_PASSING_PEERS; slot++)
+		if (p->all[slot].routes[n].mac || p->all[slot].routes[n].lost)
+			return false;
+	return p->networks[n].inner;
 }
 
 uint32_t lb_peers_sharing(const struct lb_peers *p, const lb_mapped_ip addr)
@@ -435,6 +445,9 @@ static void peers_probe(struct lb_peers *p, struct lb_passing_peer *peer, size_t
 				  patience[peer->daemon]) &&
 	    (network->used || !lb_peers_has_route(peer)))
 		peers_note_loss(p, now_ns);
+	if (lb_passing_route_reach(route) == LB_PASSING_ABSENT && peer->age % ALONE_SLOWDOWN &&
+	    lb_peers_is_alone_on(p, n))
+		return;
 	mac = lb_passing_route_aim(route, &peer->hello, lb_hello_hash_name(p->networks[n].name));
 	if (mac)
 		peers_send_probe(p, peer, &p->networks[n], mac);

@@ -96,6 +96,8 @@ void lb_peers_tick(struct lb_peers *p, uint64_t now_ns);
 
 /* Whether <peer> answers probes on some network, or has only just stopped. */
 bool lb_peers_has_route(const struct lb_passing_peer *peer);
+/* Whether the network <n> is an inner one (networks.h) on which no peer has answered. */
+bool lb_peers_is_alone_on(const struct lb_peers *p, size_t n);
 /* Returns a bit for each peer that shares <addr>. */
 uint32_t lb_peers_sharing(const struct lb_peers *p, const lb_mapped_ip addr);
 

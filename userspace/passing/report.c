@@ -26,7 +26,8 @@ static struct lb_passing_peer_report review_describe(const struct lb_peers *p,
 		if (lb_passing_route_reach(&peer->routes[n]) == LB_PASSING_ANSWERS)
 			(void)snprintf(r.interface + used, sizeof(r.interface) - used, "%s%s",
 				       used ? ", " : "", p->networks[n].name);
-		else if (p->networks[n].ifindex && p->state->networks[n].used)
+		else if (p->networks[n].ifindex && p->state->networks[n].used &&
+			 !lb_peers_is_alone_on(p, n))
 			memcpy(r.missing, p->networks[n].name, sizeof(r.missing));
 	}
 	r.reachable = *r.interface && !*r.missing;

@@ -17,7 +17,7 @@ from lbtest.daemon import NO_LEASE, Daemon
 from lbtest.grafting import segment
 from lbtest.process import PATIENCE, wait_until
 from lbtest.scene import as_service
-from lbtest.site import BACK, CLIENT_ADDR, FRONT, KINDS, SHARED, Site, port_of
+from lbtest.site import BACK, CLIENT_ADDR, FRONT, KINDS, SHARED, Host, Site, port_of
 from lbtest.versions import releases
 
 ACK = 0x10
@@ -314,6 +314,55 @@ def test_a_packet_is_passed_on_the_network_by_which_it_has_come(tmp_path):
         site.wait_owner(far + near, one)
         assert all(f.client.startswith("10.84.0.9:") for f in near)
         site.finish(far + near)
+
+
+def add_container(site, node, number, device, *commands):
+    """Its veth at <node> is c<number>. <commands> lead 10.85.<number>.2 there, over <device>."""
+    container = Host(f"{site.prefix}k{number}")
+    site.stack.callback(container.close)
+    container.create()
+    node.ip(None, f"link add c{number} up type veth peer name eth0 netns {container.namespace}",
+            *commands)
+    container.ip(None, f"addr add 10.85.{number}.2/24 dev eth0", "link set eth0 up",
+                 f"route add default via 10.85.{number}.1")
+    wait_log(node, f"passing: attached to {device}")
+    return container
+
+
+def wait_stray_is_reset(container, address):
+    drop_at(container, "tcp flags rst")
+    stray = segment((address, 1024), (SHARED[4], port_of("relay")), ACK, 1, 1)
+    with container.call(None, socket.socket, socket.AF_INET, socket.SOCK_RAW,
+                        socket.IPPROTO_RAW) as s:
+        wait_until(lambda: s.sendto(stray, (SHARED[4], 0)) and dropped_at(container), 20,
+                   f"{address} gets a reset", every=0.1)
+
+
+@pytest.mark.long
+def test_nodes_need_not_share_the_networks_of_their_containers(tmp_path):
+    with Site(tmp_path, 2, kinds=("relay",), heirs=False) as site:
+        one, _ = site.nodes
+        one.run("nft", "flush ruleset")
+        routed = add_container(site, one, 1, "c1", "addr add 10.85.1.1/32 dev c1",
+                               "route add 10.85.1.2 dev c1", "route add fd85::2 dev c1")
+        bridged = add_container(site, one, 2, "br0", "link add br0 up type bridge",
+                                "link set c2 master br0", "addr add 10.85.2.1/24 dev br0")
+        wait_stray_is_reset(bridged, "10.85.2.2")
+        wait_stray_is_reset(routed, "10.85.1.2")
+
+        def connects(container):
+            with container.call(None, socket.create_connection, (SHARED[4], port_of("relay")),
+                                10 * PATIENCE):
+                return True
+        # Behind a router, there may be clients that can reach other nodes too.
+        for container, address in (routed, "10.85.1.2"), (bridged, "10.85.2.2"):
+            one.ip(None, f"route add 10.86.0.0/24 via {address}")
+            wait_until(lambda c=container: connects(c) and
+                       not one.daemon.metric("l4lb_cluster_peers_passable"), 20,
+                       f"the peer is missed beside {address}", every=0.1)
+            one.ip(None, "route del 10.86.0.0/24")
+            wait_until(lambda: one.daemon.metric("l4lb_cluster_peers_passable"), 20,
+                       lambda: one.daemon.lbctl("cluster").stdout, every=0.1)
 
 
 # --- configurations -------------------------------------------------------------------------------

@@ -30,7 +30,7 @@ static struct node {
 	struct lb_passing_networks networks;
 	int cable[IFACES]; /* the Ethernet that each interface is on; 0: none */
 	bool runs;         /* its daemon */
-	uint32_t hellos;
+	uint32_t hellos, probes[IFACES];
 } nodes[NODES];
 
 static const lb_mapped_ip addresses[] = {{1}, {2}};
@@ -76,6 +76,7 @@ static void probe(void *arg, uint32_t ifindex, const struct lb_passing_probe *p)
 	const int cable = from->cable[ifindex - 1];
 	const struct lb_passing_peer *known;
 
+	from->probes[ifindex - 1]++;
 	assert_int_equal(be64toh(p->asker), from->state.boot);
 	while (to < nodes + NODES && to->state.boot != be64toh(p->target))
 		to++;
@@ -265,6 +266,27 @@ static void a_new_mac_address_is_no_loss(void **state)
 	run_ms(1500);
 	assert_settled();
 	assert_false(resets(&nodes[0]));
+}
+
+static void an_inner_network_needs_all_peers_only_once_one_has_answered(void **state)
+{
+	nodes[0].cable[FRONT] = 9;
+	start_all();
+	run_ms(2000);
+	nodes[0].state.networks[FRONT].used = 1;
+	assert_string_equal(report_of(&nodes[1]).missing, "eth0");
+	nodes[0].networks.all[FRONT].inner = true;
+	lb_peers_set_networks(&nodes[0].peers, &nodes[0].networks);
+	nodes[0].probes[FRONT] = 0;
+	run_ms(60000);
+	assert_true(report_of(&nodes[1]).reachable);
+	assert_int_equal(nodes[0].probes[FRONT], 6 * (NODES - 1));
+	nodes[2].cable[FRONT] = 9;
+	run_ms(21000);
+	assert_string_equal(report_of(&nodes[1]).missing, "eth0");
+	nodes[2].cable[FRONT] = 0;
+	run_ms(21000);
+	assert_string_equal(report_of(&nodes[2]).missing, "eth0");
 }
 
 /* --- waiting ---------------------------------------------------------------------------------- */
@@ -504,6 +526,8 @@ int main(void)
 				       lay_out),
 		cmocka_unit_test_setup(interfaces_of_other_names_are_found_too, lay_out),
 		cmocka_unit_test_setup(a_new_mac_address_is_no_loss, lay_out),
+		cmocka_unit_test_setup(an_inner_network_needs_all_peers_only_once_one_has_answered,
+				       lay_out),
 		cmocka_unit_test_setup(a_node_that_starts_alone_waits_briefly_and_for_udp_hardly,
 				       lay_out),
 		cmocka_unit_test_setup(a_starting_node_waits_for_the_udp_flows_of_its_peers,

@@ -66,6 +66,14 @@ static void only_lasting_flows_at_shared_addresses_are_passed(void **state)
 	assert_int_equal(rows_with(udp, "192.0.2.10:53", 53, 53), 0);
 }
 
+static void choose(struct lb_passing_networks *ret, const struct lb_netlink_iface *all,
+		   size_t count)
+{
+	static const enum lb_extent unknown[LB_PASSING_IFACES];
+
+	lb_passing_networks_choose(ret, &(struct lb_passing_host){all, unknown, count, count});
+}
+
 static void a_vrrp_interface_belongs_to_the_network_of_its_parent(void **state)
 {
 	const struct lb_netlink_iface all[] = {
@@ -78,7 +86,7 @@ static void a_vrrp_interface_belongs_to_the_network_of_its_parent(void **state)
 	};
 	struct lb_passing_networks n;
 
-	lb_passing_networks_choose(&n, all, LB_ARRAY_SIZE(all));
+	choose(&n, all, LB_ARRAY_SIZE(all));
 	assert_int_equal(n.count, 3);
 	assert_string_equal(n.all[0].name, "eth0");
 	assert_int_equal(n.all[1].ifindex, 1);
@@ -95,12 +103,40 @@ static void interfaces_without_an_address_crowd_out_no_other(void **state)
 	for (uint32_t i = 0; i < LB_ARRAY_SIZE(all); i++)
 		all[i] = (struct lb_netlink_iface){
 			.ifindex = i, .mac = {2}, .carrier = true, .addressed = i % 3 == 2};
-	lb_passing_networks_choose(&n, all, LB_ARRAY_SIZE(all));
+	choose(&n, all, LB_ARRAY_SIZE(all));
 	assert_int_equal(n.all[LB_PASSING_NETWORKS - 1].ifindex, LB_ARRAY_SIZE(all) - 1);
 	assert_false(n.too_many);
 	all[0].addressed = true;
-	lb_passing_networks_choose(&n, all, LB_ARRAY_SIZE(all));
+	choose(&n, all, LB_ARRAY_SIZE(all));
 	assert_true(n.too_many);
+}
+
+static void containers_crowd_out_no_ethernet(void **state)
+{
+	enum { INNER = 300, ROUTED, CABLED, VETH, CARD, INNER_PORT, CABLED_PORT, COUNT };
+	static struct lb_netlink_iface all[COUNT];
+	enum lb_extent extents[COUNT];
+	struct lb_passing_networks n;
+
+	for (uint32_t i = 0; i < COUNT; i++) {
+		all[i] = (struct lb_netlink_iface){
+			.ifindex = i, .mac = {2}, .carrier = true, .addressed = true};
+		all[i].bridge = i >= INNER && i <= CABLED;
+		if (i < INNER || i == VETH || i == INNER_PORT)
+			strcpy(all[i].kind, "veth");
+		extents[i] = i < INNER || i == CARD ? LB_EXTENT_HOSTS : LB_EXTENT_SUBNET;
+	}
+	extents[ROUTED] = LB_EXTENT_ROUTER;
+	all[INNER_PORT].master = INNER;
+	all[CABLED_PORT].master = CABLED;
+	lb_passing_networks_choose(&n, &(struct lb_passing_host){all, extents, COUNT, INNER_PORT});
+	assert_false(n.too_many);
+	assert_int_equal(n.stubs_count, LB_PASSING_IFACES);
+	assert_int_equal(n.count, 5);
+	for (uint32_t i = 0; i < n.count; i++) {
+		assert_int_equal(n.all[i].ifindex, i < 4 ? ROUTED + i : INNER);
+		assert_int_equal(n.all[i].inner, i == 4);
+	}
 }
 
 static void sources_of_an_earlier_daemon_stay_only_if_they_are_set_again(void **state)
@@ -131,6 +167,7 @@ int main(void)
 		cmocka_unit_test(only_lasting_flows_at_shared_addresses_are_passed),
 		cmocka_unit_test(a_vrrp_interface_belongs_to_the_network_of_its_parent),
 		cmocka_unit_test(interfaces_without_an_address_crowd_out_no_other),
+		cmocka_unit_test(containers_crowd_out_no_ethernet),
 		cmocka_unit_test(sources_of_an_earlier_daemon_stay_only_if_they_are_set_again),
 	};
 
