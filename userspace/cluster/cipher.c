@@ -409,7 +409,9 @@ int lb_cipher_set_keys(struct lb_cipher *s, const struct lb_cipher_keys *keys)
 {
 	if (!keys->count || keys->count > LB_CIPHER_KEYS_MAX)
 		return -EINVAL;
-	if (!cipher_new_session(s, &keys->keys[0]))
+	/* Each reload comes here. A session for each would fill the peers' tables. */
+	if ((!s->keys.count || CRYPTO_memcmp(s->keys.keys, keys->keys, sizeof(*keys->keys))) &&
+	    !cipher_new_session(s, &keys->keys[0]))
 		return -EIO;
 	s->keys = *keys;
 	/*

@@ -81,7 +81,8 @@ int lb_cipher_new(struct lb_cipher **ret, const struct lb_cipher_keys *keys, uin
 /* Erases the keys. Does nothing if *s is NULL. */
 void lb_cipher_free(struct lb_cipher **s);
 /*
- * Replaces the keys and starts a new session. Returns 0, or -EINVAL or -EIO with nothing changed.
+ * Replaces the keys. Another first key starts a new session. Returns 0, or -EINVAL or -EIO with
+ * nothing changed.
  */
 int lb_cipher_set_keys(struct lb_cipher *s, const struct lb_cipher_keys *keys);
 

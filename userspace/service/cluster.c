@@ -183,8 +183,8 @@ static void cluster_on_member(void *arg, const struct lb_member_view *m, enum lb
 		lb_info("cluster: %s (%s) is reachable again", m->name, addr);
 		break;
 	case LB_MEMBER_CHANGED:
-		lb_info("cluster: %s (%s, version %s) has another configuration or address",
-			m->name, addr, m->version);
+		lb_debug("cluster: %s (%s, version %s) has another configuration or address",
+			 m->name, addr, m->version);
 		break;
 	case LB_MEMBER_DIED:
 		lb_warn("cluster: %s (%s) is dead; %s", m->name, addr, LB_COUNTED(alive, "node"));

@@ -340,6 +340,21 @@ static void keys_are_changed_without_a_gap(void **state)
 	lb_cipher_free(&b);
 }
 
+static void reloads_with_the_same_first_key_take_no_room_at_a_peer(void **state)
+{
+	struct lb_cipher *a = node(KEY1, 4, 0), *b = node(KEY1, 4, 0);
+
+	for (int64_t ms = 0; ms < 10; ms++) {
+		struct lb_cipher_keys k = keys(ms % 2 ? KEY1 KEY2 : KEY1);
+		struct datagram d = encrypted(a, "hello", ms);
+
+		assert_int_equal(opened(b, &d, ms), LB_CIPHER_DECRYPTED);
+		assert_int_equal(lb_cipher_set_keys(a, &k), 0);
+	}
+	lb_cipher_free(&a);
+	lb_cipher_free(&b);
+}
+
 static void sessions_have_bounded_room(void **state)
 {
 	struct lb_cipher *b = node(KEY1, 2, 0), *a[4];
@@ -425,6 +440,7 @@ int main(void)
 		cmocka_unit_test(the_cipher_is_xaes_256_gcm),
 		cmocka_unit_test(datagrams_are_for_ever),
 		cmocka_unit_test(keys_are_changed_without_a_gap),
+		cmocka_unit_test(reloads_with_the_same_first_key_take_no_room_at_a_peer),
 		cmocka_unit_test(sessions_have_bounded_room),
 		cmocka_unit_test(what_is_too_long_is_not_encrypted),
 		cmocka_unit_test(rubbish_is_counted),
