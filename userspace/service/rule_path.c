@@ -108,6 +108,8 @@ bool lb_rule_path_is_chosen(const struct lb_rule *rule, struct lb_rule_path path
 	/* Behind a stateful firewall, `graft` is the best that `auto` has for UDP. */
 	if (path.why == LB_WHY_CONNTRACK && lb_config_is_udp(rule->config))
 		return rule->config->acceleration == LB_ACCELERATION_AUTO;
+	if (path.why == LB_WHY_SOURCE && lb_config_is_udp(rule->config))
+		return true;
 	return path.why == LB_WHY_NONE || path.why == LB_WHY_CONFIGURED ||
 	       path.why == LB_WHY_FAMILY || path.why == LB_WHY_BACKENDS ||
 	       path.why == LB_WHY_BALANCE || path.why == LB_WHY_STICKY ||

@@ -207,9 +207,10 @@ def test_a_rule_stays_on_graft_and_says_why(udp, keys, why):
 def test_a_backend_that_keeps_clients_sees_each_with_its_own_address(udp):
     udp.enter(crowd(udp.net))
     udp.serve(answer=silent)
-    start(udp, udp.rule(back=[{"addr": A, "source": "client"}]))
+    d = start(udp, udp.rule(back=[{"addr": A, "source": "client"}]))
     for number in range(30):
         assert udp.client(addr=member(number)).tell().peer[0] == member(number)
+    assert d.metric("l4lb_rule_path", reason="source", chosen="yes") == 1
 
 
 def test_an_open_flow_does_not_pass_its_former_source_on(udp):
