@@ -14,6 +14,7 @@ from lbtest.daemon import rule
 from lbtest.grafting import endpoint
 from lbtest.net import CLIENT
 from lbtest.process import PATIENCE, wait_until
+from lbtest.scene import as_service
 from lbtest.site import BACK, CLIENT_ADDR, FRONT, SERVER_ADDR, SERVER_PORT, SHARED, Site
 from lbtest.udp import open_socket, unique
 
@@ -338,6 +339,26 @@ def test_rules_of_a_reload_and_new_daemons_keep_moved_conversations(folder):
         one.start_daemon()
         move(site, moved, one, two)
         move(site, clients.at(two, "relay"), two, one)
+
+
+@pytest.mark.long
+def test_the_conversations_of_a_killed_daemon_stay_until_it_is_unloaded(folder):
+    site = Site(folder, count=2, kinds=("graft",), heirs=False)
+    one, two = site.nodes
+    for node in site.nodes:
+        node.config["rules"] += rules("graft")
+    with site, contextlib.closing(Clients(site)) as clients:
+        client, _ = clients.at(one, "graft")
+        wait_path(site, client, one, "graft")
+        site.route(two)
+        one.daemon.crash()
+        wait_until(lambda: two.daemon.count_log("lb-1 .* is dead"), 30, "the node is dead", 0.1)
+        assert not owners(site, client.ask())
+        one.daemon.unload_wrap = as_service(one.daemon.pin_dir, folder)
+        assert one.daemon.unload() == 0
+        wait_announced(site)
+        client.sender = None
+        assert list(owners(site, client.ask())) == [two]
 
 
 def test_a_third_node_begins_no_flow_for_a_conversation_that_waits_for_its_heir(folder):
