@@ -13,8 +13,9 @@ struct lb_kube_claims {
 	const struct lb_kube_store *store;
 	json_t *addresses; /* of the pool -> namespace; "": a member or a foreign Service has it */
 	json_t *ports;     /* -> key of a Service */
-	json_t *doubles; /* key of a Service -> set of addresses where another has one of its ports */
-	json_t *hosts;   /* the set of the members' addresses */
+	/* The key of a Service -> the set of addresses where another one has a port of it. */
+	json_t *doubles;
+	json_t *hosts; /* the set of the members' addresses */
 };
 
 struct lb_kube_claims lb_kube_claims_read(const struct lb_kube_store *store);

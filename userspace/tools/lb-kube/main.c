@@ -48,6 +48,7 @@ static void kube_on_signal(int number)
 static void kube_connect(struct kube *k)
 {
 	struct lb_kube_store *store = &k->store;
+	const size_t count = store->options->node_ports ? WATCHES : WATCH_NODES;
 	const struct lb_kube_kind kinds[WATCHES] = {
 		[WATCH_SERVICES] = {"watch Services", "/api/v1/services?",
 				    lb_kube_store_reduce_service, lb_kube_store_set_service, store},
@@ -58,8 +59,8 @@ static void kube_connect(struct kube *k)
 	};
 
 	lb_kube_api_open(&k->api, store->options);
-	k->watches_count = store->options->node_ports ? WATCHES : WATCH_NODES;
-	for (size_t i = 0; i < k->watches_count; i++)
+	k->watches_count = count;
+	for (size_t i = 0; i < count; i++)
 		lb_kube_watch_open(&k->watches[i], &k->api, kinds[i]);
 	lb_kube_leases_open(&k->leases, &k->api, store, k->agent.output.identity);
 	lb_kube_writer_open(&k->writer, store, &k->watches[WATCH_SERVICES]);

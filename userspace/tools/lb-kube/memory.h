@@ -16,8 +16,10 @@ void *lb_kube_malloc(size_t size);
 /* Free the result with free(3). */
 char *lb_kube_format(const char *fmt, ...) __attribute__((format(printf, 1, 2), returns_nonnull));
 
-#define LB_KUBE_APPEND(all, count, ...)                                    \
-	((all) = lb_kube_must(lb_array_grown(all, count, sizeof(*(all)))), \
-	 (all)[(count)++] = (__VA_ARGS__))
+#define LB_KUBE_APPEND(all, count, ...)                                           \
+	do {                                                                      \
+		(all) = lb_kube_must(lb_array_grown(all, count, sizeof(*(all)))); \
+		(all)[(count)++] = (__VA_ARGS__);                                 \
+	} while (0)
 
 #endif

@@ -94,7 +94,7 @@ static int network_hold(struct lb_kube_network *n, json_t *on_lo)
 	json_auto_t *announced = json_object();
 	const json_t *value;
 	const char *text;
-	int last = 0;
+	int first = 0, routes_err, removal_err;
 
 	json_object_foreach (held, text, value) {
 		const struct lb_addr addr = lb_kube_ip(text);
@@ -104,11 +104,12 @@ static int network_hold(struct lb_kube_network *n, json_t *on_lo)
 
 		if (!err && json_is_true(value))
 			json_object_set(announced, text, json_true());
-		last = err ?: last;
+		first = first ?: err;
 	}
 	network_linger(&n->unused, on_lo, held, UNUSED_MS);
-	last = network_announce(n, announced) ?: last;
-	return network_set(n, LB_MARKED_ON_LO, on_lo, held, false) ?: last;
+	routes_err = network_announce(n, announced);
+	removal_err = network_set(n, LB_MARKED_ON_LO, on_lo, held, false);
+	return first ?: routes_err ?: removal_err;
 }
 
 void lb_kube_network_repair(struct lb_kube_network *n, bool in_charge)

@@ -13,7 +13,8 @@
 #define CONFIG      "/etc/layer4-lb/lb.yaml"
 #define SOCKET      "/run/layer4-lb/admin.sock"
 /*
- * ssh, BGP, etcd, pod networks, Kubernetes and node ports. A Service could take them while their program is down.
+ * ssh, BGP, etcd, pod networks, Kubernetes and node ports. A Service could take them while their
+ * program is down.
  */
 #define RESERVED "22,179,2379-2380,4240,4789,5473,6081,6443,8472,10248-10259,30000-32767"
 #define TABLE    "4747"

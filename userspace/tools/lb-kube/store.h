@@ -19,9 +19,9 @@ struct lb_kube_store {
 	json_t *slices;  /* key of a Service -> key of an EndpointSlice -> see endpoints.h */
 	json_t *nodes;   /* name of a Node that takes clients -> its addresses, by family */
 	json_t *members; /* name of a Lease -> its annotations */
-	struct lb_kube_pool_cursor
-		given[LB_KUBE_FAMILIES]; /* the last address that was given out */
-					 /* The part that has acted on a change clears its flag. */
+			 /* The addresses that were last given out. */
+	struct lb_kube_pool_cursor given[LB_KUBE_FAMILIES];
+	/* The part that has acted on a change clears its flag. */
 	bool grants_outdated, claims_outdated, output_outdated;
 };
 
