@@ -118,6 +118,11 @@ def tcp_counters(net, side):
     return dict(zip(names.split()[1:], map(int, values.split()[1:])))
 
 
+def repeated(net):
+    """How many segments both peers have sent again because others had overtaken them."""
+    return sum(tcp_counters(net, side)["TCPFastRetrans"] for side in (CLIENT, BACKEND))
+
+
 def ring_drops(net, side):
     """Frames to and from a peer that found no room in the ring of a veth, which holds 256."""
     counts = json.loads(net.ip(side, "-j -s link show eth0").stdout)[0]["stats64"]
@@ -136,6 +141,16 @@ def packets(daemon, way_in=None, way_out=None):
 def passed(daemon, what=None):
     """How many packets of flows XDP has left to TC: all, or for a word of xdp_passes.def."""
     return int(daemon.metric("l4lb_xdp_passed_total", **({"what": what} if what else {})))
+
+
+def by_chance(forwarded, repeated):
+    """
+    Most packets that XDP leaves to TC because one checksum in 65536 looks unfinished. Such a
+    segment is overtaken, so it may be among the <repeated> ones. Within a millisecond, its
+    repetition has the same timestamp, and so the same checksum.
+    """
+    first = 3 + forwarded // 10000
+    return first + min(repeated, first)
 
 
 def fallbacks(daemon):

@@ -88,9 +88,9 @@ def test_segments_of_every_size_and_the_fin_stay_at_xdp_and_in_order(xdp, family
             for _ in range(50):
                 talk.exchange(20000)
         site.end(talk)
-        # One checksum in 65536 looks unfinished, and its packet may be overtaken by a window.
         by_chance = xdps.passed(site.daemon, "checksum")
-        assert by_chance <= 3 and at_tc(site.daemon) - before[0] <= by_chance
+        assert by_chance <= xdps.by_chance(len(sizes), xdps.repeated(site.net))
+        assert at_tc(site.daemon) - before[0] <= by_chance
         assert by_chance or reordered() == before[1]
 
 

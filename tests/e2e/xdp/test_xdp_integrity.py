@@ -74,6 +74,7 @@ class Counts:
     def __init__(self, daemon):
         self.daemon, self.before = daemon, daemon.metrics()
         self.now, self.drops, self.mishaps = self.before, self._drops(), self._mishaps()
+        self.repeated = xdps.repeated(daemon.net)
 
     def _drops(self):
         return sum(xdps.ring_drops(self.daemon.net, side) for side in (CLIENT, BACKEND))
@@ -115,8 +116,8 @@ def assert_forwarded(counts, path, test):
     assert lossy or stalled or not doubted or counts.peers_have_missed_segments(), told
     assert lossy or not counts.of("l4lb_xdp_fallbacks_total"), told
     assert forwarded >= max(100 if lossy else 1, needed - doubted), told
-    # One checksum in 65536 looks unfinished.
-    assert counts.of("l4lb_xdp_passed_total") - doubted <= 3 + forwarded / 10000, told
+    repeated = xdps.repeated(counts.daemon.net) - counts.repeated
+    assert counts.of("l4lb_xdp_passed_total") - doubted <= xdps.by_chance(forwarded, repeated), told
 
 
 @pytest.fixture(scope="module")
