@@ -29,8 +29,10 @@ BANNED = "10.81.0.3"  # the client that the firewall bans from time to time
 RATE = 500 // PATIENCE  # new connections a second
 OPEN_MAX = 400  # on a slow machine, new clients wait while so many connections are open
 REUSERS = 8  # clients that connect again and again, each from one port
-# A connection has hung if it takes longer. Several losses in a row cost 1, 2, 4, 8 and 16 seconds.
-HUNG_S = 70 * PATIENCE
+HUNG_S = 70 * PATIENCE  # a connection has hung if it takes longer
+# After a lost SYN-ACK, TCP's timeout begins at 3 s or more. Without this bound on its doubling,
+# four or five losses of one segment would look like a hang.
+RTO_MAX_MS = 5000 * PATIENCE
 # A reset is never repeated. So when one end has been gone for this time, the other one closes.
 ALONE_S = 2 * PATIENCE
 CLOSING_S = 8 * PATIENCE  # longest wait for the last acknowledgement
@@ -38,6 +40,7 @@ CLOSING_S = 8 * PATIENCE  # longest wait for the last acknowledgement
 _NUMBER = struct.Struct("!Q")
 _CONTENT = random.Random(0).randbytes(1 << 20)
 _TCP_CLOSE = 7
+_TCP_RTO_MAX_MS = 44
 
 # Kind of client: how often it comes, and who may end its connection in which way.
 KINDS = {
@@ -115,6 +118,8 @@ class Talk:
         for option, value in ((socket.TCP_KEEPIDLE, 3), (socket.TCP_KEEPINTVL, 1),
                               (socket.TCP_KEEPCNT, 30)):
             sock.setsockopt(socket.IPPROTO_TCP, option, value)
+        with contextlib.suppress(OSError):  # Linux has the option from 6.15 on
+            sock.setsockopt(socket.IPPROTO_TCP, _TCP_RTO_MAX_MS, RTO_MAX_MS)
 
     def _content(self, at: int, size: int) -> bytes:
         at += self.c.number * 7919 % 500000
