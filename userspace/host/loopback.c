@@ -1,16 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See loopback.h. Only the chains that packets on lo can reach are read, one by one. Chains of the
- * type `nat` are left out, and with them the marks and most rules of Kubernetes. They see only a
- * SYN, and bpf/nat/tcp_local.h finds out what has become of that.
+ * See loopback.h. Chains of the type `nat` are left out, and with them the marks of Kubernetes. They
+ * see only a SYN, and bpf/nat/tcp_local.h finds out what has become of that.
  */
 #include "host/loopback.h"
 
 #include <errno.h>
 #include <net/if.h>
 #include <netinet/in.h>
-#include <stdio.h>
-#include <stdlib.h>
 
 #include <linux/netfilter.h>
 #include <linux/netfilter/nf_tables_compat.h>
@@ -18,29 +15,13 @@
 #include <linux/netfilter/xt_mark.h>
 #include <linux/netfilter/xt_tcpudp.h>
 
-#include "base/array.h"
+#include "base/cleanup.h"
 #include "host/nftables.h"
 #include "host/nftables_message.h"
+#include "host/nftables_walk.h"
 #include "host/port_rules.h"
 
-#define READ_MS    1000u
-#define PLACES_MAX 2048u
-
-/* A chain, or a map of verdicts, that packets of one direction reach. */
-struct place {
-	uint8_t family;
-	bool out, map;
-	char table[NFT_NAME_MAXLEN], name[NFT_NAME_MAXLEN];
-};
-
-struct walk {
-	struct lb_loopback_rules *found;
-	unsigned int hooks; /* a bit for each NF_INET_* whose chains are wanted */
-	struct place *places;
-	size_t count, visited;
-	struct place at;
-	int err;
-};
+#define READ_MS 1000u
 
 /* The state between two expressions of a rule. */
 struct reading {
@@ -52,24 +33,15 @@ struct reading {
 	size_t loaded_bytes;
 };
 
+struct walk {
+	struct lb_nft_walk at;
+	struct lb_loopback_rules *found;
+	struct reading rule;
+};
+
 static void loopback_add(struct lb_port_set *set, uint16_t port)
 {
 	lb_port_set_add(set, port, port ? port : UINT16_MAX);
-}
-
-static void loopback_reach(struct walk *w, const char *name, bool map)
-{
-	struct place next = w->at;
-
-	next.map = map;
-	memset(next.name, 0, sizeof(next.name));
-	(void)snprintf(next.name, sizeof(next.name), "%s", name);
-	if (w->err || !*name)
-		return;
-	for (size_t i = 0; i < w->count; i++)
-		if (!memcmp(&w->places[i], &next, sizeof(next)))
-			return;
-	w->err = w->count == PLACES_MAX ? -E2BIG : LB_ARRAY_APPEND(w->places, w->count, next);
 }
 
 /* --- conditions ------------------------------------------------------------------------------- */
@@ -177,9 +149,11 @@ static void loopback_target(struct walk *w, uint16_t port, const struct nlattr *
 		loopback_add(&w->found->marked, port);
 }
 
-static void loopback_expression(struct walk *w, struct reading *r, const char *name,
-				const struct nlattr *data)
+static bool loopback_on_expression(struct lb_nft_walk *at, const char *name,
+				   const struct nlattr *data)
 {
+	struct walk *w = lb_container_of(at, struct walk, at);
+	struct reading *r = &w->rule;
 	bool ct = !strcmp(name, "ct");
 
 	if (!strcmp(name, "cmp")) {
@@ -188,12 +162,6 @@ static void loopback_expression(struct walk *w, struct reading *r, const char *n
 		loopback_match(w, r, data);
 	} else if (!strcmp(name, "target")) {
 		loopback_target(w, r->port, data);
-	} else if (!strcmp(name, "immediate")) {
-		loopback_reach(w, lb_nft_jump(data, NFTA_IMMEDIATE_DATA), false);
-	} else if (!strcmp(name, "lookup")) {
-		if (lb_nft_number(data, NFTA_LOOKUP_DREG) == NFT_REG_VERDICT)
-			loopback_reach(w, lb_nft_text(lb_netlink_inside(data, NFTA_LOOKUP_SET)),
-				       true);
 	} else if (!strcmp(name, "notrack") ||
 		   (ct && lb_nft_number(data, NFTA_CT_KEY) == NFT_CT_ZONE &&
 		    lb_netlink_inside(data, NFTA_CT_SREG))) {
@@ -207,74 +175,24 @@ static void loopback_expression(struct walk *w, struct reading *r, const char *n
 		w->found->needs_conntrack |= ct || !strcmp(name, "connlimit");
 	}
 	loopback_load(r, w->at.out, name, data);
+	return r->applies;
 }
 
 /* --- chains ----------------------------------------------------------------------------------- */
 
-static int loopback_on_rule(const struct nlmsghdr *n, void *w)
+static void loopback_on_rule(struct lb_nft_walk *at)
 {
-	const struct nlattr *all = lb_nft_top(n, NFTA_RULE_EXPRESSIONS), *e;
-	struct reading r = {.applies = true};
-
-	if (!all)
-		return MNL_CB_OK;
-	mnl_attr_for_each_nested(e, all)
-	{
-		if (r.applies)
-			loopback_expression(w, &r,
-					    lb_nft_text(lb_netlink_inside(e, NFTA_EXPR_NAME)),
-					    lb_netlink_inside(e, NFTA_EXPR_DATA));
-	}
-	return MNL_CB_OK;
-}
-
-static int loopback_on_elements(const struct nlmsghdr *n, void *w)
-{
-	const struct nlattr *all = lb_nft_top(n, NFTA_SET_ELEM_LIST_ELEMENTS), *e;
-
-	if (!all)
-		return MNL_CB_OK;
-	mnl_attr_for_each_nested(e, all)
-	{
-		loopback_reach(w, lb_nft_jump(e, NFTA_SET_ELEM_DATA), false);
-	}
-	return MNL_CB_OK;
-}
-
-static int loopback_on_chain(const struct nlmsghdr *n, void *arg)
-{
-	uint32_t hook = lb_nft_number(lb_nft_top(n, NFTA_CHAIN_HOOK), NFTA_HOOK_HOOKNUM);
-	uint8_t family = ((const struct nfgenmsg *)mnl_nlmsg_get_payload(n))->nfgen_family;
-	struct walk *w = arg;
-
-	if ((family != NFPROTO_IPV4 && family != NFPROTO_IPV6 && family != NFPROTO_INET) ||
-	    hook >= NF_INET_NUMHOOKS || !(w->hooks >> hook & 1))
-		return MNL_CB_OK;
-	if (!strcmp(lb_nft_text(lb_nft_top(n, NFTA_CHAIN_TYPE)), "nat")) {
-		w->found->needs_conntrack = true;
-		return MNL_CB_OK;
-	}
-	w->at = (struct place){.family = family, .out = hook >= NF_INET_LOCAL_OUT};
-	(void)snprintf(w->at.table, sizeof(w->at.table), "%s",
-		       lb_nft_text(lb_nft_top(n, NFTA_CHAIN_TABLE)));
-	loopback_reach(w, lb_nft_text(lb_nft_top(n, NFTA_CHAIN_NAME)), false);
-	return MNL_CB_OK;
+	lb_container_of(at, struct walk, at)->rule = (struct reading){.applies = true};
 }
 
 /* Reads all that can be reached from the chains at <hooks>. 0 or -errno. */
 static int loopback_walk(struct lb_loopback_rules *found, unsigned int hooks)
 {
-	struct walk w = {.found = found, .hooks = hooks};
-	int err = lb_nftables_dump(NFT_MSG_GETCHAIN, loopback_on_chain, &w);
+	struct walk w = {{hooks, loopback_on_rule, loopback_on_expression}, found};
+	int err = lb_nft_walk(&w.at);
 
-	while (!err && !w.err && w.visited < w.count) {
-		w.at = w.places[w.visited++];
-		err = lb_nftables_dump_in(w.at.map ? NFT_MSG_GETSETELEM : NFT_MSG_GETRULE,
-					  w.at.family, w.at.table, w.at.name,
-					  w.at.map ? loopback_on_elements : loopback_on_rule, &w);
-	}
-	free(w.places);
-	return err ? err : w.err;
+	found->needs_conntrack |= w.at.has_nat;
+	return err;
 }
 
 static bool loopback_has_ports(const struct lb_loopback_rules *r)
