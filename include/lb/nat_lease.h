@@ -27,7 +27,8 @@
  * Only a socket with a client's address earns the lease, which so proves that the backend's answers
  * come back. Masquerading never uses a client's address, so there are no claims. The backend has
  * one source, for its route. Its answers may be missing for some clients only, so it has a DOUBT
- * (lb/nat.h) of its own, which stops no other backend.
+ * (lb/nat.h) of its own, which stops no other backend. Where the firewall may filter outgoing
+ * packets by their source (host/source_rules.h), no client can earn a lease for the others.
  *
  * PORTS. A backend with port 0 gets the port that the client used. It has one lease for all plain
  * ports: those that no rule of this host sets apart (host/port_rules.h). Other ports neither earn
@@ -72,6 +73,8 @@ struct lb_nat_terms {
 	/* For PORTS. */
 	__u32 masquerades;
 	__u64 plain[65536 / 64]; /* a bit for each port */
+	__u32 source_rules;      /* for TRANSPARENT: the result of lb_source_rules_follow() */
+	__u32 pad;
 };
 
 /* The addresses of a SYN-ACK. If it has found no socket, <daddr> and <dport> are zero. */
@@ -130,6 +133,13 @@ static inline bool lb_nat_covers(const struct lb_nat_terms *t, const struct lb_n
 	return b->port || t->plain[port / 64] >> port % 64 & 1;
 }
 
+/* Whether the firewall has to see each client of the lease <l>: see TRANSPARENT. */
+static inline bool lb_nat_filters_clients(const struct lb_nat_terms *t,
+					  const struct lb_nat_lease *l, bool ipv6)
+{
+	return l->transparent && t->lease_ns && t->source_rules >> ipv6 & 1;
+}
+
 /* What keeps all clients of a family from <b>, as a counter, whatever its lease; 0: nothing. */
 static inline __u32 lb_nat_lasting_obstacle(const struct lb_nat_terms *t,
 					    const struct lb_nat_lease *l,
@@ -139,6 +149,8 @@ static inline __u32 lb_nat_lasting_obstacle(const struct lb_nat_terms *t,
 		return LB_NAT_COUNT_UP_FAMILY;
 	if (l->obstacle)
 		return l->obstacle;
+	if (lb_nat_filters_clients(t, l, ipv6))
+		return LB_NAT_COUNT_UP_LEASE;
 	return !b->port && t->masquerades && !l->transparent ? LB_NAT_COUNT_UP_CONNTRACK : 0;
 }
 

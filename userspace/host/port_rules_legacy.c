@@ -48,8 +48,8 @@ static bool legacy_may_exist(const char *ip, const char *table)
 	return legacy_exists(ip, table, true);
 }
 
-/* IPv6 has the same number and layout for this request. */
-static bool legacy_has_rules(bool ipv6, const char *table)
+/* Whether <table> has rules in any chain, or only in OUTPUT. IPv6 has the same request. */
+static bool legacy_has_rules(bool ipv6, const char *table, bool only_output)
 {
 	LB_AUTO_CLOSE int fd = socket(ipv6 ? AF_INET6 : AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);
 	struct ipt_getinfo info = {};
@@ -60,8 +60,16 @@ static bool legacy_has_rules(bool ipv6, const char *table)
 	snprintf(info.name, sizeof(info.name), "%s", table);
 	if (getsockopt(fd, ipv6 ? SOL_IPV6 : SOL_IP, IPT_SO_GET_INFO, &info, &len))
 		return errno != ENOENT && errno != ENOPROTOOPT;
+	if (only_output)
+		return info.hook_entry[NF_INET_LOCAL_OUT] != info.underflow[NF_INET_LOCAL_OUT];
 	/* An empty table has a policy for each hook, and a mark at its end. */
 	return info.num_entries > (unsigned int)__builtin_popcount(info.valid_hooks) + 1;
+}
+
+bool lb_port_rules_legacy_filters_output(bool ipv6)
+{
+	return legacy_may_exist(ipv6 ? "ip6" : "ip", "filter") &&
+	       legacy_has_rules(ipv6, "filter", true);
 }
 
 bool lb_port_rules_have_legacy(void)
@@ -69,8 +77,10 @@ bool lb_port_rules_have_legacy(void)
 	static const char *const tables[] = {"filter", "nat", "mangle", "raw", "security"};
 
 	for (size_t i = 0; i < LB_ARRAY_SIZE(tables); i++)
-		if ((legacy_may_exist("ip", tables[i]) && legacy_has_rules(false, tables[i])) ||
-		    (legacy_may_exist("ip6", tables[i]) && legacy_has_rules(true, tables[i])))
+		if ((legacy_may_exist("ip", tables[i]) &&
+		     legacy_has_rules(false, tables[i], false)) ||
+		    (legacy_may_exist("ip6", tables[i]) &&
+		     legacy_has_rules(true, tables[i], false)))
 			return true;
 	return false;
 }

@@ -299,6 +299,32 @@ def the_daemon_ends_flows_behind_a_firewall(s):
     s.ends(client, "reset", "acl_denied")
 
 
+@row("auto4", "auto6")
+def only_rules_that_may_tell_clients_apart_bar_nat(s):
+    def nft(text):
+        return (f"nft 'table inet t {{ chain to {{ {text} counter; }}; "
+                "chain c { type filter hook postrouting priority 0; jump to; }; }'")
+    ip, own, some, other = {4: ("ip", "127.0.0.0/8", "192.0.2.0/25", "ip6 saddr fd09::1"),
+                            6: ("ip6", "fe80::/10", "2001:db8::/33", "ip saddr 10.9.0.1")}[s.family]
+    tables = f"{ip}tables -A OUTPUT"
+    s.start(source="client")
+    s.warms = False
+    for command in (f"{tables} ! -s {own} -d {own} -m conntrack ! --ctstate DNAT -j DROP",
+                    f"{tables} -s {some} -p udp", f"{ip}tables -A INPUT -s {some}",
+                    f"{ip}tables -t nat -A POSTROUTING -s {some} -j MASQUERADE",
+                    f"{ip}tables-legacy -A INPUT -s {some}", nft(other),
+                    nft(f"ct original {ip} daddr {some}")):
+        s.run(command)
+    s.warm()
+    for command in (f"{tables} ! -s {some} -p tcp", f"{tables} -m conntrack --ctorigsrc {some}",
+                    nft(f"{ip} saddr {{ {own}, {some} }}"), nft(f"ct reply {ip} daddr {some}"),
+                    f"{ip}tables-legacy -A OUTPUT -s {some}"):
+        s.run(f"nft flush ruleset; {command}")
+        wait_until(lambda: "nat" not in {one(s).carrier for _ in range(20)}, 10, command)
+        s.run(f"nft flush ruleset; {ip}tables-legacy -F")
+        s.warm()
+
+
 @row("auto6")
 def probes_keep_a_flow_and_find_a_lost_backend(s):
     behind_a_firewall(s)

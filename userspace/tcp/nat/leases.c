@@ -175,6 +175,7 @@ void lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int client_fd, 
 	length = lb_nat_lease_ns(terms, lease);
 	if (!length || lb_nat_holds(terms, granted, length / 2, began_ns) ||
 	    lb_nat_holds(terms, refused, REFUSED_NS, began_ns) ||
+	    lb_nat_filters_clients(terms, lease, shared->ipv6) ||
 	    !lease_tuple_of(fd, shared, &tuple) ||
 	    !lb_nat_covers(terms, shared, ntohs(tuple.sport)) ||
 	    tuple.transparent != __atomic_load_n(&lease->transparent, __ATOMIC_SEQ_CST))

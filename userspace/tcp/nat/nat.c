@@ -19,11 +19,14 @@
 #include "base/log.h"
 #include "base/plural.h"
 #include "config/listen.h"
+#include "config/source.h"
 #include "host/addresses.h"
 #include "host/host.h"
 #include "host/masquerade.h"
+#include "host/source_rules.h"
 #include "kernel/nat/nat.h"
 #include "loop/thread.h"
+#include "rule/paths.h"
 #include "tcp/nat/clients.h"
 #include "tcp/nat/flows.h"
 #include "tcp/nat/handshakes.h"
@@ -61,6 +64,8 @@ struct lb_nat_service {
 	char obstacle_text[192];
 	uint32_t unprobed; /* rules that net.ipv4.tcp_mtu_probing keeps from the kernel */
 	struct lb_nat_plain_ports plain;
+	struct lb_source_rules source_rules;
+	bool keeps_addresses;            /* a rule on the path has `source: client` */
 	uint64_t ports_seen, flows_seen; /* counts at the last warning */
 	uint64_t warned_ms;              /* when that was; 0: never */
 	struct lb_thread thread;
@@ -169,6 +174,24 @@ static void nat_follow_probing(struct lb_nat_service *n)
 	n->unprobed = rules;
 }
 
+static bool nat_keeps_addresses(const struct lb_config *config)
+{
+	for (size_t i = 0; i < config->rules_count; i++)
+		if (lb_rule_suits_tcp_nat(&config->rules[i]) &&
+		    lb_config_rule_has_source_client(&config->rules[i]))
+			return true;
+	return false;
+}
+
+/* Finds the ports and clients for which a lease proves nothing. The caller holds the lock. */
+static void nat_follow_firewall(struct lb_nat_service *n)
+{
+	lb_nat_plain_ports_follow(&n->plain, n->nat);
+	__atomic_store_n(&lb_nat_terms(n->nat)->source_rules,
+			 n->keeps_addresses ? lb_source_rules_follow(&n->source_rules) : UINT32_MAX,
+			 __ATOMIC_SEQ_CST);
+}
+
 /*
  * Checks the host anew, with the routes to <backends> backends at least, and opens or closes the
  * path. The caller holds the lock.
@@ -179,7 +202,7 @@ static void nat_follow_host(struct lb_nat_service *n, uint32_t backends)
 	bool was_closed = n->obstacle != NULL;
 	enum lb_why why;
 
-	lb_nat_plain_ports_follow(&n->plain, n->nat);
+	nat_follow_firewall(n);
 	n->obstacle = nat_find_obstacle(n, &why);
 	__atomic_store_n(&n->env->why, why, __ATOMIC_RELAXED);
 	if (n->obstacle && !was_closed)
@@ -248,7 +271,7 @@ static void nat_on_sysctls_timer(struct lb_timer *t)
 	struct lb_nat_service *n = lb_container_of(t, struct lb_nat_service, sysctls);
 
 	pthread_mutex_lock(&n->lock);
-	lb_nat_plain_ports_follow(&n->plain, n->nat);
+	nat_follow_firewall(n);
 	if (n->open && lb_nat_routes_are_outdated(&n->routes))
 		nat_follow_host(n, RENEW_MAX);
 	else if (n->open)
@@ -270,7 +293,7 @@ static void nat_on_changes(struct lb_host_subscriber *s, unsigned int subjects)
 	if (subjects & LB_CHANGE_FILTERS) {
 		lb_nat_void_leases(n->nat);
 		pthread_mutex_lock(&n->lock);
-		lb_nat_plain_ports_follow(&n->plain, n->nat);
+		nat_follow_firewall(n);
 		pthread_mutex_unlock(&n->lock);
 		nat_follow_masquerading(n);
 	}
@@ -352,6 +375,7 @@ void lb_nat_service_open_path(struct lb_nat_service *n, struct lb_nat_env *env)
 	backends = n->open ? RENEW_AT_RELOAD : RENEW_MAX;
 	n->open = true;
 	lb_nat_plain_ports_configure(&n->plain, *env->config);
+	n->keeps_addresses = nat_keeps_addresses(*env->config);
 	n->named = lb_nat_is_named(*env->config);
 	nat_follow_host(n, backends);
 	if (!n->obstacle && n->named)

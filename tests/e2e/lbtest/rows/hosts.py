@@ -633,6 +633,20 @@ backend_row("ipsec_required_towards_the_backend",
             reason="connect_timeout")
 
 
+@row
+def output_rejects_the_address_of_one_client(s):
+    firewall(s)
+    s.run(f"ip route replace default via {LB_BACK_ADDR[4]}", BACKEND)
+    s.start(source="client", retries=0)
+    s.warm()
+    s.warms, s.path = False, "lease"
+    s.run(f"iptables {REJECT} -s {P}")
+    s.settle(SILENCE)
+    for _ in range(2):
+        s.expect("A A", CLIENT_ADDR[4])
+        s.expect("reset", reason="connect_failed")
+
+
 def cluster_ip(s, letter):
     s.run(f"ip route add {SERVICE} via {BACK}; iptables -t nat -I OUTPUT -d {SERVICE} -p tcp "
           f"-j DNAT --to-destination {BACK}:{PORTS[letter]}")
