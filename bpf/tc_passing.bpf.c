@@ -94,14 +94,14 @@ static __always_inline int passing_on_unknown(struct __sk_buff *skb, struct lb_p
 	return passing_search(skb, state, n, p, peers);
 }
 
-/* Lets the daemon tell which networks have to reach all peers. */
+/* Lets the daemon tell which networks have to reach all peers, and which are not cut off. */
 static __always_inline void passing_note_client(struct __sk_buff *skb,
 						struct lb_passing_state *state)
 {
 	struct lb_passing_network *n = passing_network_of(state, skb->ifindex);
 
-	if (n && !n->used)
-		n->used = 1;
+	if (n && !(n->used && n->visited))
+		n->used = n->visited = 1;
 }
 
 static __always_inline int passing_on_packet(struct __sk_buff *skb, struct lb_passing_state *state,

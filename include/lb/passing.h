@@ -101,7 +101,8 @@ struct lb_passing_network {
 	__u8 unsure;    /* <ring> may lack a peer, so the end of a search proves nothing */
 	__u8 udp_waits; /* the daemon is starting, and cannot tell new UDP clients yet */
 	__u8 used;      /* the program sets it: clients' packets arrive here */
-	__u8 pad[5];
+	__u8 visited;   /* likewise, but the daemon clears it at each tick */
+	__u8 pad[4];
 	lb_mac_word peers[LB_PASSING_PEERS];
 	/* The program writes where a probe has come back from. The daemon takes it away. */
 	lb_mac_word answers[LB_PASSING_PEERS];

@@ -153,6 +153,7 @@ static void peers_put_network(struct lb_peers *p, size_t n, const struct lb_pass
 		p->all[slot].routes[n] = (struct lb_passing_route){};
 	}
 	p->networks[n] = *iface;
+	p->doubted[n] = 0;
 }
 
 static void peers_list_own_ifaces(struct lb_peers *p)
@@ -244,6 +245,8 @@ static uint32_t peers_publish_network(struct lb_peers *p, size_t n, bool few)
 	const struct survey s = peers_survey(p, n);
 	const uint32_t missing = s.alive & (s.sought | (p->awaited & (uint32_t)s.ring));
 
+	p->doubted[n] |= s.silent & ~network->silent;
+	p->doubted[n] &= ~(uint32_t)(s.ring | s.ring >> LB_PASSING_PEERS);
 	if (s.ring != network->ring || s.silent != network->silent) {
 		p->settling[n] = SETTLING_TICKS;
 		WRITE(network->unsure, 1);
@@ -253,7 +256,8 @@ static uint32_t peers_publish_network(struct lb_peers *p, size_t n, bool few)
 			WRITE(network->peers[slot], p->all[slot].routes[n].mac);
 	WRITE(network->silent, s.silent);
 	WRITE(network->ring, s.ring);
-	WRITE(network->unsure, p->settling[n] || s.sought || (few && p->ticks < MEMBERS_TICKS));
+	WRITE(network->unsure,
+	      p->settling[n] || p->doubted[n] || s.sought || (few && p->ticks < MEMBERS_TICKS));
 	WRITE(network->udp_waits,
 	      !p->state->ready && (missing || (few && p->ticks < UDP_MEMBERS_TICKS)));
 	return missing;
@@ -456,6 +460,16 @@ static void peers_probe(struct lb_peers *p, struct lb_passing_peer *peer, size_t
 		peers_send_probe(p, peer, &p->networks[n], route->lost);
 }
 
+static void peers_settle(struct lb_peers *p, size_t n)
+{
+	p->settling[n] -= p->settling[n] > 0;
+	if (!__atomic_exchange_n(&p->state->networks[n].visited, 0, __ATOMIC_RELAXED) ||
+	    !p->doubted[n])
+		return;
+	p->doubted[n] = 0;
+	p->settling[n] = SETTLING_TICKS;
+}
+
 void lb_peers_tick(struct lb_peers *p, uint64_t now_ns)
 {
 	for (struct lb_passing_peer *peer = p->all; peer < p->all + LB_PASSING_PEERS; peer++) {
@@ -466,7 +480,7 @@ void lb_peers_tick(struct lb_peers *p, uint64_t now_ns)
 				peers_probe(p, peer, n, now_ns);
 	}
 	for (size_t n = 0; n < LB_PASSING_NETWORKS; n++)
-		p->settling[n] -= p->settling[n] > 0;
+		peers_settle(p, n);
 	peers_publish(p);
 	WRITE(p->state->until_ns, now_ns + LB_PEERS_UNATTENDED_MS * 1000000ull);
 	p->ticks += p->ticks < UINT32_MAX;

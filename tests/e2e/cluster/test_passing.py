@@ -237,6 +237,23 @@ def test_new_daemons_leave_no_gap_and_a_lost_node_leaves_no_client_hanging(tmp_p
         assert "tc_passing" not in filters(owner) and not list(owner.daemon.pin_dir.iterdir())
 
 
+def test_a_node_that_was_cut_off_and_gets_clients_at_once_resets_none(tmp_path):
+    """With VRRP, it has become a master too. Its daemon stands still to be later than a client."""
+    with Site(tmp_path, 2, kinds=("nat", "relay"), families=(4, 6), heirs=False) as site:
+        owner, returning = site.nodes
+        flows = site.open(at=owner)
+        site.cut(returning)
+        wait_log(returning, f"{owner.name} .* is dead")
+        time.sleep(2)  # it gives up the route, and its searches settle
+        returning.daemon.process.signal(signal.SIGSTOP)
+        site.heal(returning)
+        site.route(returning)
+        time.sleep(0.5)
+        returning.daemon.process.signal(signal.SIGCONT)
+        site.assert_talk(flows)
+        site.finish(flows)
+
+
 def test_the_owner_forwards_passed_packets_at_xdp(tmp_path):
     with Site(tmp_path, 2, kinds=("nat", "relay"), families=(4, 6), heirs=False, xdp=True) as site:
         one, two = site.nodes

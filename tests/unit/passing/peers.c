@@ -373,7 +373,13 @@ static void assert_lost_after(uint32_t ms)
 	run_ms(100);
 	assert_string_equal(place_of(&nodes[1]), "absent");
 	assert_true(resets(&nodes[0]) && resets(&nodes[2]));
+	/* Only a client's packet shows that node 0 is not the one that is cut off. */
+	run_ms(2000);
+	assert_true(nodes[0].state.networks[FRONT].unsure);
+	nodes[0].state.networks[FRONT].visited = 1;
 	run_ms(500);
+	assert_true(nodes[0].state.networks[FRONT].unsure);
+	run_ms(100);
 	assert_false(nodes[0].state.networks[FRONT].unsure);
 }
 
