@@ -15,7 +15,7 @@
 #include "base/server_addr.h"
 #include "config/listen.h"
 #include "failover/backends.h"
-#include "host/conntrack_masquerade.h"
+#include "host/conntrack_nat.h"
 
 #define LOOK_MS 3000u
 /* A server is given up when so many looks in a row have found it out of service. */

@@ -144,6 +144,26 @@ def test_a_host_port_does_not_take_the_clients_of_a_pool_address(kube):
             assert ask(own).pod == "a"
 
 
+@pytest.mark.parametrize("family", [4, 6])
+def test_a_udp_client_of_an_earlier_load_balancer_moves_to_the_service(kube, family):
+    def pod():
+        with contextlib.suppress(OSError):
+            return ask(client).pod
+        return None
+    node = kube.node().start("--pool", POOL)
+    address = {4: FIRST, 6: "fd81:9::101"}[family]
+    client = kube.connect(address, 80, "UDP", seconds=0.5)
+    old_pod = kube.keep(node.net.call(LB, socket.socket, client.family, socket.SOCK_DGRAM))
+    old_pod.bind((node.addr[family], 80))
+    old_pod.settimeout(20)
+    with kube.net.nft(LB, "chain c { type nat hook prerouting priority -100; udp dport 80 "
+                          f"dnat {'ip6' if family == 6 else 'ip'} to {node.addr[family]}; }}"):
+        client.send(b"old")
+        assert old_pod.recv(9) == b"old"
+        kube.service("tunnel", ["UDP/80"], families=(family,), loadBalancerIP=address)
+        wait_equal(pod, "a")
+
+
 def test_firewall_addresses_and_routes_are_repaired(kube):
     node = kube.node().start("--pool", POOL)
     kube.keep(node.listen("::", 660))

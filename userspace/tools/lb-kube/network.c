@@ -6,6 +6,7 @@
 
 #include "base/clock.h"
 #include "base/log.h"
+#include "host/conntrack_nat.h"
 #include "host/listening.h"
 #include "host/marked.h"
 
@@ -112,6 +113,31 @@ static int network_hold(struct lb_kube_network *n, json_t *on_lo)
 	return first ?: routes_err ?: removal_err;
 }
 
+static bool network_has_port(void *ports, const struct lb_addr *addr)
+{
+	return json_object_get(ports, LB_KUBE_ADDR(addr));
+}
+
+/*
+ * If another load balancer has had a port, kube-proxy has sent its UDP clients to a pod. The fence
+ * bars new DNAT, but each of their datagrams prolongs the old entry.
+ */
+static void network_reclaim_clients(struct lb_kube_network *n)
+{
+	json_t *ports = json_object();
+	bool grown = false;
+
+	for (size_t i = 0; i < n->open_count; i++) {
+		if (n->open[i].protocol != IPPROTO_UDP)
+			continue;
+		grown |= !network_has_port(n->reclaimed, &n->open[i].addr);
+		json_object_set(ports, LB_KUBE_ADDR(&n->open[i].addr), json_true());
+	}
+	if (grown)
+		lb_conntrack_forget_diverted(network_has_port, ports);
+	lb_kube_replace(&n->reclaimed, ports);
+}
+
 void lb_kube_network_repair(struct lb_kube_network *n, bool in_charge)
 {
 	json_auto_t *on_lo = json_object();
@@ -124,6 +150,8 @@ void lb_kube_network_repair(struct lb_kube_network *n, bool in_charge)
 	err = err ?: fence_err;
 	if (!err && in_charge)
 		err = network_hold(n, on_lo);
+	if (!fence_err && in_charge && *n->options->node)
+		network_reclaim_clients(n);
 	if (err && err != n->err && err != -EINTR)
 		lb_err("cannot set up %s: %s",
 		       fence_err ? "the table of nftables, which the pool needs"
@@ -236,6 +264,7 @@ int lb_kube_network_open(struct lb_kube_network *n, const struct lb_kube_options
 void lb_kube_network_close(struct lb_kube_network *n)
 {
 	json_decref(n->addresses);
+	json_decref(n->reclaimed);
 	json_decref(n->unused);
 	json_decref(n->unwanted);
 	free(n->open);

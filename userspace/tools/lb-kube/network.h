@@ -16,9 +16,10 @@ struct lb_kube_network {
 	json_t *addresses; /* -> whether it attracts clients; NULL: no output was in force yet */
 	struct lb_fence_port *open;
 	size_t open_count;
-	json_t *unused;   /* address on lo that no rule has -> since when */
-	json_t *unwanted; /* the same for a route */
-	int err;          /* of the last attempt */
+	json_t *unused;    /* address on lo that no rule has -> since when */
+	json_t *unwanted;  /* the same for a route */
+	json_t *reclaimed; /* the UDP ports whose old entries of DNAT are deleted */
+	int err;           /* of the last attempt */
 };
 
 /* Returns 0, or -EPERM if there is a pool and the process lacks CAP_NET_ADMIN. */

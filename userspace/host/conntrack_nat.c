@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* See conntrack_masquerade.h. The kernel's filter only shortens the dump; this code decides. */
-#include "host/conntrack_masquerade.h"
+/* See conntrack_nat.h. The kernel's filter only shortens the dump; this code decides. */
+#include "host/conntrack_nat.h"
 
 #include <netinet/in.h>
 
@@ -24,7 +24,7 @@ struct masquerade_search {
 };
 
 /* The source or the destination of the entry's <tuple>. It has no family unless that is of UDP. */
-static struct lb_addr masquerade_end(const struct nlmsghdr *n, uint16_t tuple, bool source)
+static struct lb_addr nat_end(const struct nlmsghdr *n, uint16_t tuple, bool source)
 {
 	const struct nlattr *all = lb_netlink_attribute(n, sizeof(struct nfgenmsg), tuple);
 	const struct nlattr *ip = lb_netlink_inside(all, CTA_TUPLE_IP);
@@ -48,21 +48,26 @@ static struct lb_addr masquerade_end(const struct nlmsghdr *n, uint16_t tuple, b
 	return end;
 }
 
-static int masquerade_on_entry(const struct nlmsghdr *n, void *arg)
+static void nat_forget(const struct lb_addr *from, const struct lb_addr *to)
 {
-	const struct lb_addr from = masquerade_end(n, CTA_TUPLE_ORIG, true);
-	const struct lb_addr to = masquerade_end(n, CTA_TUPLE_ORIG, false);
-	const struct lb_addr own = masquerade_end(n, CTA_TUPLE_REPLY, false);
+	struct lb_tuple answers = lb_tuple_between(to, from);
+
+	answers.udp = true;
+	lb_conntrack_forget(&answers);
+}
+
+static int nat_on_masqueraded(const struct nlmsghdr *n, void *arg)
+{
+	const struct lb_addr from = nat_end(n, CTA_TUPLE_ORIG, true);
+	const struct lb_addr to = nat_end(n, CTA_TUPLE_ORIG, false);
+	const struct lb_addr own = nat_end(n, CTA_TUPLE_REPLY, false);
 	struct masquerade_search *s = arg;
 	const struct lb_addr sender = lb_server_addr_at(s->sender, lb_addr_port(&from));
-	struct lb_tuple answers;
 
 	if (!lb_addr_equal(&from, &sender) || lb_addr_equal(&own, &from) ||
 	    !s->must_go(s->arg, &own))
 		return MNL_CB_OK;
-	answers = lb_tuple_between(&to, &from);
-	answers.udp = true;
-	lb_conntrack_forget(&answers);
+	nat_forget(&from, &to);
 	s->deleted++;
 	return MNL_CB_OK;
 }
@@ -95,6 +100,37 @@ uint32_t lb_conntrack_forget_masqueraded(const struct lb_addr *sender, lb_masque
 	mnl_attr_nest_end(n, outer);
 	/* Without a mask, the kernel wants these bits to be set, and ignores the others. */
 	mnl_attr_put_u32(n, CTA_STATUS, htonl(IPS_SRC_NAT));
-	(void)lb_netlink_ask(NETLINK_NETFILTER, n, masquerade_on_entry, &s);
+	(void)lb_netlink_ask(NETLINK_NETFILTER, n, nat_on_masqueraded, &s);
 	return s.deleted;
+}
+
+struct diverted_search {
+	bool (*is_ours)(void *arg, const struct lb_addr *to);
+	void *arg;
+};
+
+static int nat_on_diverted(const struct nlmsghdr *n, void *arg)
+{
+	const struct lb_addr from = nat_end(n, CTA_TUPLE_ORIG, true);
+	const struct lb_addr to = nat_end(n, CTA_TUPLE_ORIG, false);
+	const struct lb_addr other = nat_end(n, CTA_TUPLE_REPLY, true);
+	const struct diverted_search *s = arg;
+
+	if (to.sa.sa_family && !lb_addr_equal(&to, &other) && s->is_ours(s->arg, &to))
+		nat_forget(&from, &to);
+	return MNL_CB_OK;
+}
+
+void lb_conntrack_forget_diverted(bool (*is_ours)(void *arg, const struct lb_addr *to), void *arg)
+{
+	LB_NETLINK_REQUEST buf[64] = {0};
+	struct nlmsghdr *n =
+		lb_netlink_request(buf, NFNL_SUBSYS_CTNETLINK << 8 | IPCTNL_MSG_CT_GET, NLM_F_DUMP);
+
+	if (!lb_conntrack_is_used_now())
+		return;
+	mnl_nlmsg_put_extra_header(n, sizeof(struct nfgenmsg));
+	mnl_attr_put_u32(n, CTA_STATUS, htonl(IPS_DST_NAT));
+	(void)lb_netlink_ask(NETLINK_NETFILTER, n, nat_on_diverted,
+			     &(struct diverted_search){is_ours, arg});
 }

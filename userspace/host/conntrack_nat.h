@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* Deletes conntrack's entries for UDP that another host has begun, and this host masquerades. */
-#ifndef LB_HOST_CONNTRACK_MASQUERADE_H
-#define LB_HOST_CONNTRACK_MASQUERADE_H
+/* Deletes conntrack's entries for UDP that this host translates. They outlive their rules. */
+#ifndef LB_HOST_CONNTRACK_NAT_H
+#define LB_HOST_CONNTRACK_NAT_H
 
 #include "base/addr.h"
 
@@ -14,5 +14,8 @@ typedef bool (*lb_masquerade_fn)(void *arg, const struct lb_addr *own);
  */
 uint32_t lb_conntrack_forget_masqueraded(const struct lb_addr *sender, lb_masquerade_fn must_go,
 					 void *arg);
+
+/* Deletes the entries in which DNAT diverts datagrams from an address and port that <is_ours>. */
+void lb_conntrack_forget_diverted(bool (*is_ours)(void *arg, const struct lb_addr *to), void *arg);
 
 #endif
