@@ -148,6 +148,15 @@ def test_a_rollout_of_the_balancer_fails_no_client(cluster, announcer, fixed, un
     assert not old & cluster.names("-n layer4-lb pods")
 
 
+def test_deleting_all_pods_of_the_balancer_fails_no_client(cluster, announcer, fixed, under_load):
+    old = cluster.names("-n layer4-lb pods")
+    with (connected(cluster.net, fixed) as held,
+          under_load(f"{announcer}: the balancer's pods are deleted", cluster.net, fixed, held)):
+        cluster.sh(f"{KUBECTL} delete pods --all")
+        cluster.settle()
+    assert not old & cluster.names("-n layer4-lb pods")
+
+
 @pytest.mark.parametrize("policy", ["Cluster", "Local"])
 def test_a_drain_and_the_removal_of_that_nodes_balancer_fail_no_client(
         cluster, announcer, fixed, policy, under_load):

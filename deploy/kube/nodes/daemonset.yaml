@@ -23,8 +23,8 @@ spec:
       nodeSelector: {kubernetes.io/os: linux}
       tolerations:
         - operator: Exists
-      # Longer than shutdown_delay_ms and timeouts.drain_ms together, after which lb-kube cleans up.
-      terminationGracePeriodSeconds: 60
+      # Longer than preStop, shutdown_delay_ms and timeouts.drain_ms, after which lb-kube cleans up.
+      terminationGracePeriodSeconds: 70
       securityContext:
         runAsNonRoot: true
         # No other program on the nodes may run as this user: lb-kube tells the daemon's sockets
@@ -77,6 +77,9 @@ spec:
               drop: [ALL]
               # The daemon drops CHOWN once it owns the folder for its pins.
               add: [BPF, NET_ADMIN, PERFMON, NET_BIND_SERVICE, CHOWN]
+          # A deleted pod stays ready while the next one starts, so no address is withdrawn.
+          lifecycle:
+            preStop: {sleep: {seconds: 10}}
           # During an update, two pods share the node's ports. So there must be no `ports`, and the
           # probes cannot use HTTP.
           startupProbe:
