@@ -78,6 +78,20 @@ def test_a_udp_client_that_keeps_its_port_moves_to_a_new_pod(kube):
     wait_equal(pod, "b")
 
 
+def test_a_udp_conversation_stays_with_a_terminating_pod_while_that_serves(kube):
+    kube.node().start()
+    web = kube.service("web", BOTH)
+    kube.wait_served("a", ADDR, 80, "UDP")
+    client = kube.connect(ADDR, 80, "UDP")
+    first = ask(client)
+    web.set_slice([endpoint("a", **TERMINATING), endpoint("b")])
+    kube.wait_served("b", ADDR, 80, "UDP")
+    assert ask(client) == first
+    web.set_pods("b")
+    kube.settle()
+    assert ask(client).pod == "b"
+
+
 def test_a_client_whose_pod_has_just_died_gets_another_one(kube):
     kube.service("web").set_slice([endpoint("b")], name="dead",
                                   ports=[{"name": "tcp80", "port": 8999}])

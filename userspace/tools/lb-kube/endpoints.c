@@ -125,19 +125,21 @@ static int endpoints_compare(const void *one, const void *other)
 	lb_addr_to_bytes(&a->addr, x);
 	lb_addr_to_bytes(&b->addr, y);
 	order = memcmp(x, y, sizeof(x)) ?: lb_addr_port(&a->addr) - lb_addr_port(&b->addr);
-	return order ?: strcmp(a->name, b->name);
+	return order ?: (int)b->state - (int)a->state ?: strcmp(a->name, b->name);
 }
 
-void lb_kube_endpoints_select(struct lb_kube_endpoints *e, const char *node)
+void lb_kube_endpoints_select(struct lb_kube_endpoints *e, const char *node, bool drain)
 {
 	const enum lb_kube_state best = endpoints_best(e, node);
+	const enum lb_kube_state worst = drain ? LB_KUBE_TERMINATING : best;
 	size_t kept = 0;
 
 	if (e->count)
 		qsort(e->all, e->count, sizeof(*e->all), endpoints_compare);
 	for (size_t i = 0; i < e->count && best >= LB_KUBE_TERMINATING; i++) {
-		if (e->all[i].state != best || !endpoints_is_on(&e->all[i], node))
+		if (e->all[i].state < worst || !endpoints_is_on(&e->all[i], node))
 			continue;
+		e->all[i].drains = e->all[i].state < best;
 		if (!kept || !lb_addr_equal(&e->all[kept - 1].addr, &e->all[i].addr))
 			e->all[kept++] = e->all[i];
 		e->all[kept - 1].count++;

@@ -18,6 +18,7 @@ struct lb_kube_endpoint {
 	enum lb_kube_state state;
 	const char *node, *name; /* may be ""; valid until the store changes */
 	unsigned int count;      /* how often the list had this address */
+	bool drains;             /* it gets no new clients */
 };
 
 struct lb_kube_endpoints {
@@ -37,8 +38,9 @@ void lb_kube_endpoints_free(struct lb_kube_endpoints *e);
 
 /*
  * Keeps those that get new clients, sorted and each once. <node>: only its own ones count; or "".
+ * With <drain>, the others that still serve are kept too.
  */
-void lb_kube_endpoints_select(struct lb_kube_endpoints *e, const char *node);
+void lb_kube_endpoints_select(struct lb_kube_endpoints *e, const char *node, bool drain);
 /* Whether <node> should get clients under `externalTrafficPolicy: Local`. "" always should. */
 bool lb_kube_endpoints_attract(const struct lb_kube_endpoints *e, const char *node);
 /* Whether <node> has an endpoint that can get new clients. */

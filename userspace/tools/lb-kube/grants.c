@@ -186,7 +186,7 @@ static void grants_read_members(struct grants *g)
 				LB_KUBE_APPEND(g->hosts.all, g->hosts.count, host);
 		}
 	}
-	lb_kube_endpoints_select(&g->hosts, "");
+	lb_kube_endpoints_select(&g->hosts, "", false);
 }
 
 /* If another Service got such a port, the endpoints of <s> would lead back to the load balancer. */

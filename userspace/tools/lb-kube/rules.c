@@ -56,6 +56,12 @@ static void rules_drop_forbidden(const struct draft *d, struct lb_kube_endpoints
 	e->count = kept;
 }
 
+/* The removal of a backend ends its UDP conversations. For TCP, `drain` would close idle ones. */
+static void rules_select(const struct draft *d, struct lb_kube_endpoints *e, const char *node)
+{
+	lb_kube_endpoints_select(e, node, d->port->udp && !d->options->node_ports);
+}
+
 static void rules_add_node(const struct draft *d, const char *node, struct lb_kube_endpoints *to)
 {
 	const json_t *addresses = json_object_get(d->claims->store->nodes, node);
@@ -85,7 +91,7 @@ static void rules_use_node_ports(const struct draft *d, struct lb_kube_endpoints
 			       "no node takes its IPv%d clients: each lacks an InternalIP, or is "
 			       "excluded from load balancers",
 			       d->family ? 6 : 4);
-	lb_kube_endpoints_select(&nodes, "");
+	lb_kube_endpoints_select(&nodes, "", false);
 	lb_kube_endpoints_free(e);
 	*e = nodes;
 }
@@ -115,9 +121,10 @@ static json_t *rules_backends(const struct draft *d, const struct lb_kube_endpoi
 		const bool weighs = d->options->node_ports && b->count > 1;
 
 		json_array_append_new(
-			list, json_pack("{s:s,s:s*,s:o*}", "addr", LB_KUBE_ADDR(&b->addr), "name",
-					rules_backend_name(b->name, names), "weight",
-					weighs ? json_integer(MIN(b->count, WEIGHT_MAX)) : NULL));
+			list, json_pack("{s:s,s:s*,s:o*,s:o*}", "addr", LB_KUBE_ADDR(&b->addr),
+					"name", rules_backend_name(b->name, names), "weight",
+					weighs ? json_integer(MIN(b->count, WEIGHT_MAX)) : NULL,
+					"drain", b->drains ? json_true() : NULL));
 	}
 	return list;
 }
@@ -162,10 +169,10 @@ static void rules_select_local(const struct draft *d, struct lb_kube_endpoints *
 		rules_complain(d->service, "NoLocalPod",
 			       "no node with a ready pod runs the load balancer");
 	if (d->options->pool.count && !lb_kube_endpoints_serve(e, d->options->node)) {
-		lb_kube_endpoints_select(e, "");
+		rules_select(d, e, "");
 		return;
 	}
-	lb_kube_endpoints_select(e, d->options->node);
+	rules_select(d, e, d->options->node);
 	json_object_set_new(
 		rule, "source",
 		json_pack("[s,s*]", "client", own->sa.sa_family ? LB_KUBE_HOST(own) : NULL));
@@ -255,7 +262,7 @@ static struct lb_kube_rule rules_build_one(const struct draft *d, struct lb_addr
 	if (*node)
 		rules_select_local(d, &e, rule);
 	else
-		lb_kube_endpoints_select(&e, "");
+		rules_select(d, &e, "");
 	if (d->options->node_ports) {
 		rules_check_nodes(d, e.count && e.all[0].state == LB_KUBE_READY, rule);
 		rules_use_node_ports(d, &e);
