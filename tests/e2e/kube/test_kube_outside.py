@@ -65,3 +65,7 @@ def test_with_policy_local_nodes_are_checked_at_their_health_port(kube):
     for protocol in ("TCP", "UDP"):
         kube.wait_served("b", host.addr[4], 80, protocol)
     assert {port for _, port, _ in kube.pods.checks} == {HEALTH_PORT}
+    assert not host.daemon.count_log("far below interval_ms")
+    # kube-proxy may learn later than lb-kube that the only pod has moved.
+    place_pods(web, "a")
+    kube.wait_served("a", host.addr[4])

@@ -189,10 +189,11 @@ static json_t *rules_allow_list(const struct draft *d, const struct lb_addr *lis
 }
 
 /*
- * healthCheckNodePort fails for a node whose pods all terminate, although they still serve. The
- * annotation check-port means a port of the pods, so its check cannot work at a node.
+ * healthCheckNodePort fails for a node whose pods all terminate, although they still serve. It also
+ * fails until kube-proxy knows a new pod, so a single node is not checked. The annotation check-port
+ * means a port of the pods, so its check cannot work at a node.
  */
-static void rules_check_nodes(const struct draft *d, bool ready, json_t *rule)
+static void rules_check_nodes(const struct draft *d, bool several_ready, json_t *rule)
 {
 	const uint16_t port = lb_kube_port(d->service->object, "spec.healthCheckNodePort");
 
@@ -202,10 +203,12 @@ static void rules_check_nodes(const struct draft *d, bool ready, json_t *rule)
 			       "check-port cannot be reached through node ports");
 		json_object_del(rule, "health_check");
 	}
-	if (d->service->local && port && ready)
+	if (d->service->local && port && several_ready)
 		json_object_set_new(rule, "health_check",
-				    json_pack("{s:s,s:s,s:i,s:s}", "protocol", "http", "path",
-					      "/healthz", "port", port, "interval_ms", "2s"));
+				    json_pack("{s:s,s:s,s:i,s:s,s:s,s:s,s:i}", "protocol", "http",
+					      "path", "/healthz", "port", port, "interval_ms", "2s",
+					      "timeout_ms", "2s", "down_interval_ms", "500ms",
+					      "rise", 1));
 }
 
 static size_t rules_count_values(json_t *value)
@@ -264,8 +267,10 @@ static struct lb_kube_rule rules_build_one(const struct draft *d, struct lb_addr
 	else
 		rules_select(d, &e, "");
 	if (d->options->node_ports) {
-		rules_check_nodes(d, e.count && e.all[0].state == LB_KUBE_READY, rule);
+		const bool ready = e.count && e.all[0].state == LB_KUBE_READY;
+
 		rules_use_node_ports(d, &e);
+		rules_check_nodes(d, ready && e.count > 1, rule);
 	}
 	json_object_set_new(rule, "backends", rules_backends(d, &e));
 	rules_print(d, rule, &r);
