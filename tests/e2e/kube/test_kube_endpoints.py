@@ -92,6 +92,20 @@ def test_a_udp_conversation_stays_with_a_terminating_pod_while_that_serves(kube)
     assert ask(client).pod == "b"
 
 
+def test_with_affinity_all_ports_choose_the_same_pod(kube):
+    node = kube.node().start()
+    web = kube.service("web", [80, 81], None, sessionAffinity="ClientIP")
+    pods = [endpoint(pod) for pod in "abcd"]
+    web.set_slice(pods, ports=[{**port, "port": 8000 + i} for i, port in enumerate(web.ports)])
+    kube.settle(web)
+    for client in range(3):
+        assert len({kube.ask(ADDR, port, client=client).pod for port in (80, 81)}) == 1
+    assert not node.daemon.count_log("hash_by")
+    # While a targetPort changes, a pod is listed with both.
+    web.set_slice(pods, name="more")
+    wait_equal(lambda: len(node.backends("default.web.tcp81")), 8)
+
+
 def test_a_client_whose_pod_has_just_died_gets_another_one(kube):
     kube.service("web").set_slice([endpoint("b")], name="dead",
                                   ports=[{"name": "tcp80", "port": 8999}])

@@ -256,6 +256,9 @@ static struct lb_kube_rule rules_build_one(const struct draft *d, struct lb_addr
 	if (r.udp && d->port->number == DNS_PORT)
 		json_object_set_new(rule, "udp", json_pack("{s:i}", "answers", 1));
 	json_object_update(rule, s->settings[r.udp]);
+	/* All ports send a client to the same pod. */
+	if (s->hashes)
+		json_object_set_new(rule, "hash_by", json_string("host"));
 	/* Only missing answers show that the node of a pod has died. */
 	if (json_object_get(rule, "udp"))
 		json_object_set_new(rule, "passive_health",
