@@ -106,6 +106,15 @@ def test_with_affinity_all_ports_choose_the_same_pod(kube):
     wait_equal(lambda: len(node.backends("default.web.tcp81")), 8)
 
 
+def test_a_renamed_port_keeps_its_pods_until_the_slice_follows(kube):
+    kube.node().start()
+    web = kube.service("web", selector={"app": "web"})
+    kube.wait_served("a", ADDR)
+    web.change(ports=[{**web.ports[0], "name": "http", "targetPort": 8000}])
+    kube.settle()
+    assert kube.served(ADDR) == "a"
+
+
 def test_a_client_whose_pod_has_just_died_gets_another_one(kube):
     kube.service("web").set_slice([endpoint("b")], name="dead",
                                   ports=[{"name": "tcp80", "port": 8999}])

@@ -50,16 +50,21 @@ bool lb_kube_endpoints_exist(const struct lb_kube_store *store, const struct lb_
 	return false;
 }
 
-/* 0: the slice lacks <port>. */
+/* 0: the slice lacks <port>. After a port is renamed, its slices follow a moment later. */
 static uint16_t endpoints_target(const json_t *slice, const struct lb_kube_port *port)
 {
 	const json_t *ports = json_object_get(slice, "ports"), *p;
+	uint16_t renamed = 0;
 
-	lb_kube_each (p, ports)
-		if (lb_kube_is(p, "name", port->name) &&
-		    lb_kube_is(p, "protocol", lb_kube_protocol(port->udp)))
+	lb_kube_each (p, ports) {
+		if (!lb_kube_is(p, "protocol", lb_kube_protocol(port->udp)))
+			continue;
+		if (lb_kube_is(p, "name", port->name))
 			return lb_kube_port(p, "port");
-	return 0;
+		if (lb_kube_port(p, "port") == port->target)
+			renamed = port->target;
+	}
+	return renamed;
 }
 
 static void endpoints_add(struct lb_kube_endpoints *to, const json_t *reduced, int family,

@@ -122,8 +122,10 @@ static void service_read_port(struct lb_kube_service *s, const struct lb_kube_op
 			      const json_t *spec)
 {
 	const char *protocol = lb_kube_text(spec, "protocol");
-	const struct lb_kube_port port = {lb_kube_text(spec, "name"), lb_kube_port(spec, "port"),
-					  lb_kube_port(spec, "nodePort"), !strcmp(protocol, "UDP")};
+	const struct lb_kube_port port = {
+		lb_kube_text(spec, "name"), lb_kube_port(spec, "port"),
+		lb_kube_port(spec, "nodePort"), !strcmp(protocol, "UDP"),
+		lb_kube_at(s->object, "spec.selector") ? lb_kube_port(spec, "targetPort") : 0};
 
 	if (strcmp(protocol, lb_kube_protocol(port.udp)) || !port.number)
 		service_complain(s, "InvalidService",

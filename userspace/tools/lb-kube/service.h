@@ -23,6 +23,7 @@ struct lb_kube_port {
 	const char *name;
 	uint16_t number, node_port;
 	bool udp;
+	uint16_t target; /* 0: it is a name, or the slices are written by hand */
 };
 
 /* What a rule costs the daemon: see capacity.c. */
