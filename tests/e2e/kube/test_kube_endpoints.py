@@ -115,6 +115,16 @@ def test_a_renamed_port_keeps_its_pods_until_the_slice_follows(kube):
     assert kube.served(ADDR) == "a"
 
 
+def test_a_port_without_pods_lets_no_node_attract_a_local_service(kube):
+    web = kube.service("web", [80, 443], None, externalTrafficPolicy="Local")
+    web.set_slice([endpoint("a", node="node-2")], ports=[{**web.ports[1], "port": 8000}])
+    node = kube.node().start("--pool", POOL)
+    kube.wait_served("a", web.address(), 443)
+    later = kube.service("later").address()
+    wait(lambda: later in node.attracted(), "the routes are written")
+    assert web.address() not in node.attracted()
+
+
 def test_a_client_whose_pod_has_just_died_gets_another_one(kube):
     kube.service("web").set_slice([endpoint("b")], name="dead",
                                   ports=[{"name": "tcp80", "port": 8999}])

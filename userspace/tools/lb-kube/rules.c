@@ -156,6 +156,16 @@ static bool rules_has_member_with_pod(const struct draft *d, const struct lb_kub
 	return false;
 }
 
+/* All ports have one address, so a pod counts even if it lacks this port. */
+static bool rules_attract(const struct draft *d)
+{
+	LB_AUTO(lb_kube_endpoints_free)
+	struct lb_kube_endpoints e =
+		lb_kube_endpoints_of(d->claims->store, d->service, NULL, d->family);
+
+	return lb_kube_endpoints_attract(&e, d->options->node);
+}
+
 /*
  * Applies `externalTrafficPolicy: Local`. A node without a pod still gets its own clients at an
  * address of the pool, and sends them to other nodes, as kube-proxy does. A pod that connects to
@@ -264,7 +274,7 @@ static struct lb_kube_rule rules_build_one(const struct draft *d, struct lb_addr
 		json_object_set_new(rule, "passive_health",
 				    json_pack("{s:b}", "connects_only", false));
 	rules_drop_forbidden(d, &e);
-	r.attracts = lb_kube_endpoints_attract(&e, node);
+	r.attracts = !*node || rules_attract(d);
 	if (*node)
 		rules_select_local(d, &e, rule);
 	else
