@@ -92,6 +92,16 @@ def test_a_udp_conversation_stays_with_a_terminating_pod_while_that_serves(kube)
     assert ask(client).pod == "b"
 
 
+@pytest.mark.parametrize("port, spec", [(53, {}), (80, {"sessionAffinity": "ClientIP"})])
+def test_a_terminating_pod_gets_no_queries_or_sticky_udp_clients(kube, port, spec):
+    node = kube.node().start()
+    web = kube.service("web", [f"UDP/{port}"], **spec)
+    kube.wait_served("a", ADDR, port, "UDP")
+    web.set_slice([endpoint("a", **TERMINATING), endpoint("b")])
+    kube.wait_served("b", ADDR, port, "UDP")
+    assert node.backends(f"default.web.udp{port}") == [f"{PODS['b'][4]}:8000"]
+
+
 def test_with_affinity_all_ports_choose_the_same_pod(kube):
     node = kube.node().start()
     web = kube.service("web", [80, 81], None, sessionAffinity="ClientIP")

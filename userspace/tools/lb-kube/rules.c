@@ -56,10 +56,17 @@ static void rules_drop_forbidden(const struct draft *d, struct lb_kube_endpoints
 	e->count = kept;
 }
 
-/* The removal of a backend ends its UDP conversations. For TCP, `drain` would close idle ones. */
-static void rules_select(const struct draft *d, struct lb_kube_endpoints *e, const char *node)
+/*
+ * The removal of a backend ends its UDP conversations, so a terminating pod drains. But `drain`
+ * would close idle TCP connections, and still give the pod queries and the flows of sticky clients.
+ */
+static void rules_select(const struct draft *d, struct lb_kube_endpoints *e, const char *node,
+			 const json_t *rule)
 {
-	lb_kube_endpoints_select(e, node, d->port->udp && !d->options->node_ports);
+	const bool converses = d->port->udp && !lb_kube_at(rule, "udp.answers") &&
+			       !json_object_get(rule, "sticky");
+
+	lb_kube_endpoints_select(e, node, converses && !d->options->node_ports);
 }
 
 static void rules_add_node(const struct draft *d, const char *node, struct lb_kube_endpoints *to)
@@ -179,10 +186,10 @@ static void rules_select_local(const struct draft *d, struct lb_kube_endpoints *
 		rules_complain(d->service, "NoLocalPod",
 			       "no node with a ready pod runs the load balancer");
 	if (d->options->pool.count && !lb_kube_endpoints_serve(e, d->options->node)) {
-		rules_select(d, e, "");
+		rules_select(d, e, "", rule);
 		return;
 	}
-	rules_select(d, e, d->options->node);
+	rules_select(d, e, d->options->node, rule);
 	json_object_set_new(
 		rule, "source",
 		json_pack("[s,s*]", "client", own->sa.sa_family ? LB_KUBE_HOST(own) : NULL));
@@ -200,8 +207,8 @@ static json_t *rules_allow_list(const struct draft *d, const struct lb_addr *lis
 
 /*
  * healthCheckNodePort fails for a node whose pods all terminate, although they still serve. It also
- * fails until kube-proxy knows a new pod, so a single node is not checked. The annotation check-port
- * means a port of the pods, so its check cannot work at a node.
+ * fails until kube-proxy knows a new pod, so a single node is not checked. The annotation
+ * check-port means a port of the pods, so its check cannot work at a node.
  */
 static void rules_check_nodes(const struct draft *d, bool several_ready, json_t *rule)
 {
@@ -278,7 +285,7 @@ static struct lb_kube_rule rules_build_one(const struct draft *d, struct lb_addr
 	if (*node)
 		rules_select_local(d, &e, rule);
 	else
-		rules_select(d, &e, "");
+		rules_select(d, &e, "", rule);
 	if (d->options->node_ports) {
 		const bool ready = e.count && e.all[0].state == LB_KUBE_READY;
 
