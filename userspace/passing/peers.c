@@ -146,6 +146,7 @@ static void peers_put_network(struct lb_peers *p, size_t n, const struct lb_pass
 	WRITE(network->ring, 0);
 	WRITE(network->silent, 0);
 	WRITE(network->used, 0);
+	WRITE(network->visited, 0);
 	WRITE(network->ifindex, iface->ifindex);
 	WRITE(network->mac, iface->mac);
 	for (size_t slot = 0; slot < LB_PASSING_PEERS; slot++) {
@@ -153,7 +154,7 @@ static void peers_put_network(struct lb_peers *p, size_t n, const struct lb_pass
 		p->all[slot].routes[n] = (struct lb_passing_route){};
 	}
 	p->networks[n] = *iface;
-	p->doubted[n] = 0;
+	p->reached[n] = false;
 }
 
 static void peers_list_own_ifaces(struct lb_peers *p)
@@ -238,6 +239,17 @@ static struct survey peers_survey(const struct lb_peers *p, size_t n)
 	return s;
 }
 
+/* Whether no peer answers on the network <n>, although one may be there and has not left. */
+static bool peers_all_are_missed(const struct lb_peers *p, size_t n)
+{
+	if (p->state->networks[n].ring || lb_peers_is_alone_on(p, n))
+		return false;
+	for (size_t slot = 0; slot < LB_PASSING_PEERS; slot++)
+		if (p->all[slot].hello.version && p->all[slot].daemon != LB_PEER_LEFT)
+			return true;
+	return false;
+}
+
 /* Returns the peers that a starting daemon still waits for on the network <n>. */
 static uint32_t peers_publish_network(struct lb_peers *p, size_t n, bool few)
 {
@@ -245,8 +257,6 @@ static uint32_t peers_publish_network(struct lb_peers *p, size_t n, bool few)
 	const struct survey s = peers_survey(p, n);
 	const uint32_t missing = s.alive & (s.sought | (p->awaited & (uint32_t)s.ring));
 
-	p->doubted[n] |= s.silent & ~network->silent;
-	p->doubted[n] &= ~(uint32_t)(s.ring | s.ring >> LB_PASSING_PEERS);
 	if (s.ring != network->ring || s.silent != network->silent) {
 		p->settling[n] = SETTLING_TICKS;
 		WRITE(network->unsure, 1);
@@ -256,8 +266,9 @@ static uint32_t peers_publish_network(struct lb_peers *p, size_t n, bool few)
 			WRITE(network->peers[slot], p->all[slot].routes[n].mac);
 	WRITE(network->silent, s.silent);
 	WRITE(network->ring, s.ring);
-	WRITE(network->unsure,
-	      p->settling[n] || p->doubted[n] || s.sought || (few && p->ticks < MEMBERS_TICKS));
+	WRITE(network->unsure, p->settling[n] || s.sought ||
+				       (peers_all_are_missed(p, n) && !p->reached[n]) ||
+				       (few && p->ticks < MEMBERS_TICKS));
 	WRITE(network->udp_waits,
 	      !p->state->ready && (missing || (few && p->ticks < UDP_MEMBERS_TICKS)));
 	return missing;
@@ -462,12 +473,16 @@ static void peers_probe(struct lb_peers *p, struct lb_passing_peer *peer, size_t
 
 static void peers_settle(struct lb_peers *p, size_t n)
 {
+	const bool visited =
+		__atomic_exchange_n(&p->state->networks[n].visited, 0, __ATOMIC_RELAXED);
+
 	p->settling[n] -= p->settling[n] > 0;
-	if (!__atomic_exchange_n(&p->state->networks[n].visited, 0, __ATOMIC_RELAXED) ||
-	    !p->doubted[n])
-		return;
-	p->doubted[n] = 0;
-	p->settling[n] = SETTLING_TICKS;
+	if (!peers_all_are_missed(p, n)) {
+		p->reached[n] = false;
+	} else if (visited && !p->reached[n]) {
+		p->reached[n] = true;
+		p->settling[n] = SETTLING_TICKS;
+	}
 }
 
 void lb_peers_tick(struct lb_peers *p, uint64_t now_ns)

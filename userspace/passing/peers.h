@@ -9,7 +9,7 @@
  * goodbye, and else after 10 s. That is a *loss*, as is a dead daemon or a reboot. For
  * LB_PEERS_RESET_S after a loss, the programs of all nodes reset connections that no node has.
  *
- * When a peer falls silent, this node may be the one that is cut off. Clients' packets may then be
+ * When no peer answers, this node may be the one that is cut off. Clients' packets may then be
  * the first sign of its return. So it resets nothing until they arrive, and probes have followed.
  *
  * The state and the notes are pinned, so the next daemon goes on with the same slots and routes.
@@ -68,8 +68,7 @@ struct lb_peers {
 	uint32_t ticks;
 	struct lb_passing_iface networks[LB_PASSING_NETWORKS]; /* as in <state> */
 	uint32_t settling[LB_PASSING_NETWORKS]; /* ticks for which a change makes searches unsure */
-	/* The peers that have fallen silent since a client's packet last arrived. */
-	uint32_t doubted[LB_PASSING_NETWORKS];
+	bool reached[LB_PASSING_NETWORKS]; /* by a client, since the last peer stopped answering */
 	struct lb_passing_peer all[LB_PASSING_PEERS];
 };
 

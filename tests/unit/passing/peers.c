@@ -373,13 +373,7 @@ static void assert_lost_after(uint32_t ms)
 	run_ms(100);
 	assert_string_equal(place_of(&nodes[1]), "absent");
 	assert_true(resets(&nodes[0]) && resets(&nodes[2]));
-	/* Only a client's packet shows that node 0 is not the one that is cut off. */
-	run_ms(2000);
-	assert_true(nodes[0].state.networks[FRONT].unsure);
-	nodes[0].state.networks[FRONT].visited = 1;
 	run_ms(500);
-	assert_true(nodes[0].state.networks[FRONT].unsure);
-	run_ms(100);
 	assert_false(nodes[0].state.networks[FRONT].unsure);
 }
 
@@ -425,6 +419,34 @@ static void a_lost_peer_is_found_at_once_when_the_network_heals(void **state)
 		run_ms(200);
 		assert_string_equal(place_of(&nodes[1]), "first");
 	}
+}
+
+static void assert_unsure_until_a_client_comes(void)
+{
+	struct lb_passing_network *front = &nodes[0].state.networks[FRONT];
+
+	run_ms(20000);
+	assert_true(front->unsure);
+	front->visited = 1;
+	run_ms(500);
+	assert_true(front->unsure);
+	front->visited = 1;
+	run_ms(100);
+	assert_false(front->unsure);
+}
+
+static void a_node_that_may_be_cut_off_resets_nothing_at_first(void **state)
+{
+	start_all();
+	nodes[0].state.networks[FRONT].visited = 1;
+	nodes[0].cable[FRONT] = 0;
+	assert_unsure_until_a_client_comes();
+	/* The carrier returns before the switch forwards again. */
+	lb_peers_set_networks(&nodes[0].peers, &(struct lb_passing_networks){});
+	lb_peers_set_networks(&nodes[0].peers, &nodes[0].networks);
+	assert_unsure_until_a_client_comes();
+	assert_true(start_alone(&nodes[0]));
+	assert_unsure_until_a_client_comes();
 }
 
 static void a_rebooted_node_learns_that_it_was_lost_and_the_time_of_resets_ends(void **state)
@@ -549,6 +571,7 @@ int main(void)
 			a_living_peer_without_its_front_is_given_up_late_and_found_again, lay_out),
 		cmocka_unit_test_setup(a_lost_peer_is_found_at_once_when_the_network_heals,
 				       lay_out),
+		cmocka_unit_test_setup(a_node_that_may_be_cut_off_resets_nothing_at_first, lay_out),
 		cmocka_unit_test_setup(
 			a_rebooted_node_learns_that_it_was_lost_and_the_time_of_resets_ends,
 			lay_out),
