@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See loopback.h. Chains of the type `nat` are left out, and with them the marks of Kubernetes. They
- * see only a SYN, and bpf/nat/tcp_local.h finds out what has become of that.
+ * See loopback.h. Chains of the type `nat` are left out, and with them the marks of Kubernetes.
+ * They see only a SYN, and bpf/nat/tcp_local.h finds out what has become of that.
  */
 #include "host/loopback.h"
 

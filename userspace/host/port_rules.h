@@ -19,7 +19,7 @@ struct lb_port_rules {
 int lb_port_rules_read(struct lb_port_rules *ret);
 /* Whether legacy iptables has rules, or may have. */
 bool lb_port_rules_have_legacy(void);
-/* Whether it may have rules in the chain OUTPUT of its table `filter`. */
+/* Whether it may have rules in OUTPUT or POSTROUTING of `filter`, `mangle` or `raw`. */
 bool lb_port_rules_legacy_filters_output(bool ipv6);
 /* Whether it may have its table `nat`. Unlike the questions above, this one makes no table. */
 bool lb_port_rules_may_have_legacy_nat(void);

@@ -48,7 +48,12 @@ static bool legacy_may_exist(const char *ip, const char *table)
 	return legacy_exists(ip, table, true);
 }
 
-/* Whether <table> has rules in any chain, or only in OUTPUT. IPv6 has the same request. */
+static bool legacy_uses_hook(const struct ipt_getinfo *info, unsigned int hook)
+{
+	return info->valid_hooks >> hook & 1 && info->hook_entry[hook] != info->underflow[hook];
+}
+
+/* Whether <table> has any rules, or some for outgoing packets. IPv6 has the same request. */
 static bool legacy_has_rules(bool ipv6, const char *table, bool only_output)
 {
 	LB_AUTO_CLOSE int fd = socket(ipv6 ? AF_INET6 : AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);
@@ -61,15 +66,21 @@ static bool legacy_has_rules(bool ipv6, const char *table, bool only_output)
 	if (getsockopt(fd, ipv6 ? SOL_IPV6 : SOL_IP, IPT_SO_GET_INFO, &info, &len))
 		return errno != ENOENT && errno != ENOPROTOOPT;
 	if (only_output)
-		return info.hook_entry[NF_INET_LOCAL_OUT] != info.underflow[NF_INET_LOCAL_OUT];
+		return legacy_uses_hook(&info, NF_INET_LOCAL_OUT) ||
+		       legacy_uses_hook(&info, NF_INET_POST_ROUTING);
 	/* An empty table has a policy for each hook, and a mark at its end. */
 	return info.num_entries > (unsigned int)__builtin_popcount(info.valid_hooks) + 1;
 }
 
 bool lb_port_rules_legacy_filters_output(bool ipv6)
 {
-	return legacy_may_exist(ipv6 ? "ip6" : "ip", "filter") &&
-	       legacy_has_rules(ipv6, "filter", true);
+	static const char *const tables[] = {"filter", "mangle", "raw"};
+
+	for (size_t i = 0; i < LB_ARRAY_SIZE(tables); i++)
+		if (legacy_may_exist(ipv6 ? "ip6" : "ip", tables[i]) &&
+		    legacy_has_rules(ipv6, tables[i], true))
+			return true;
+	return false;
 }
 
 bool lb_port_rules_have_legacy(void)

@@ -318,11 +318,13 @@ def only_rules_that_may_tell_clients_apart_bar_nat(s):
     s.warm()
     for command in (f"{tables} ! -s {some} -p tcp", f"{tables} -m conntrack --ctorigsrc {some}",
                     nft(f"{ip} saddr {{ {own}, {some} }}"), nft(f"ct reply {ip} daddr {some}"),
-                    f"{ip}tables-legacy -A OUTPUT -s {some}"):
-        s.run(f"nft flush ruleset; {command}")
-        wait_until(lambda: "nat" not in {one(s).carrier for _ in range(20)}, 10, command)
-        s.run(f"nft flush ruleset; {ip}tables-legacy -F")
-        s.warm()
+                    f"{ip}tables-legacy -A OUTPUT -s {some}",
+                    f"{ip}tables-legacy -t mangle -A POSTROUTING -s {some}"):
+        s.run(command)
+        s.settle(1.2 if "legacy" in command else 0.1)  # the daemon reads those each second
+        assert "nat" not in {client.carrier for client in s.several(5)}, command
+        s.run(f"nft flush ruleset; {ip}tables-legacy -F; {ip}tables-legacy -t mangle -F")
+        s.warm(source=PROBE[s.family])
 
 
 @row("auto6")
