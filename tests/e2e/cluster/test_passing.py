@@ -242,6 +242,7 @@ def test_a_node_that_was_cut_off_and_gets_clients_at_once_resets_none(tmp_path):
     with Site(tmp_path, 2, kinds=("nat", "relay"), families=(4, 6), heirs=False) as site:
         owner, returning = site.nodes
         flows = site.open(at=owner)
+        site.route(owner)
         site.cut(returning)
         wait_log(returning, f"{owner.name} .* is dead")
         time.sleep(2)  # it gives up the route, and its searches settle
