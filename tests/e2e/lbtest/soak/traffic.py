@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ..net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB_ADDR, Net
-from ..process import PATIENCE
+from ..process import PATIENCE, run
 
 FAMILIES = {4: socket.AF_INET, 6: socket.AF_INET6}
 # The rules, each with its address family and port. The operator adds and removes the last one.
@@ -254,6 +254,9 @@ class Traffic:
         self.errors: list[BaseException] = []
 
     def __enter__(self) -> Traffic:
+        # By default, a closed socket stops repeating its FIN when its timeout reaches RTO_MAX_MS.
+        for side in CLIENT, BACKEND:
+            run(*self.net.inside(side), "sysctl", "-qw", "net.ipv4.tcp_orphan_retries=15")
         self.thread.start()
         for port in BACKEND_PORTS:
             self.start_backend(port)
