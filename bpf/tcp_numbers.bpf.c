@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR MIT
 /*
  * tcp_numbers: tells the daemon sequence numbers that no system call tells without harm. It needs
- * them to reset the peers of a lost session (userspace/copies/prompts.h).
+ * them to reset the peers of a lost session (userspace/cluster/copies/prompts.h).
  */
 #include <linux/bpf.h>
 #include <linux/tcp.h>

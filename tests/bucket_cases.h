@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * The rules of include/lb/bucket.h, case by case, for both implementations:
- * userspace/limits/bucket.c (tests/unit/limits/bucket.c) and bpf/lib/bucket.h (tests/bpf/bucket.c).
- * Times are relative to BUCKET_NOW; the burst is 50 ms.
+ * userspace/rule/limits/bucket.c (tests/unit/rule/limits/bucket.c) and bpf/lib/bucket.h
+ * (tests/bpf/bucket.c). Times are relative to BUCKET_NOW; the burst is 50 ms.
  */
 #ifndef TESTS_BUCKET_CASES_H
 #define TESTS_BUCKET_CASES_H

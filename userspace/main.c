@@ -30,6 +30,7 @@
 #include "daemon/restart.h"
 #include "daemon/run.h"
 #include "daemon/start.h"
+#include "daemon/upgrade/takeover.h"
 #include "kernel/admission/admit.h"
 #include "kernel/caps.h"
 #include "kernel/graft/table.h"
@@ -44,7 +45,6 @@
 #include "service/rendezvous.h"
 #include "tls/check.h"
 #include "udp/table/store.h"
-#include "upgrade/takeover.h"
 #include "xdp/selftest.h"
 
 enum exit_code {

@@ -2,8 +2,8 @@
 /*
  * The kernel's side of `rate_limit`: refuses the SYNs of a client without tokens until it has one
  * again. Only the daemon spends tokens and adds clients to lb_refused, and only for connections
- * whose handshake is complete. So a forged SYN can do neither. userspace/limits/rate_limit.c has
- * the buckets.
+ * whose handshake is complete. So a forged SYN can do neither. userspace/rule/limits/rate_limit.c
+ * has the buckets.
  */
 #ifndef LB_BPF_ADMISSION_RATE_H
 #define LB_BPF_ADMISSION_RATE_H

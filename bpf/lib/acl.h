@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR MIT */
 /*
  * The search in an access list (include/lb/admit.h) decides whether an address is allowed.
- * userspace/limits/acl.c builds the lists and does the same search.
+ * userspace/rule/limits/acl.c builds the lists and does the same search.
  *
  * The kernel's own LPM trie would visit a node for every bit that tells two prefixes apart, each in
  * a cache line of its own (kernel/bpf/lpm_trie.c): more than 20 of them for a million prefixes.

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR MIT */
 /*
- * The kernel's side of the bandwidth limits in include/lb/bucket.h. userspace/limits/bucket.c does
- * the same for the daemon. One table of test cases runs through both (tests/bucket_cases.h).
+ * The kernel's side of the bandwidth limits in include/lb/bucket.h. userspace/rule/limits/bucket.c
+ * does the same for the daemon. One table of test cases runs through both (tests/bucket_cases.h).
  *
  * <now> may be late by a jiffy (bpf_ktime_get_coarse_ns). Then slightly fewer bytes may go.
  */

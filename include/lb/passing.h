@@ -128,7 +128,7 @@ struct lb_passing_note {
 	__u64 id; /* 0: the slot is free */
 	char name[64];
 	__u32 len;
-	__u8 hello[1316]; /* the peer's last message: userspace/passing/hello.h */
+	__u8 hello[1316]; /* the peer's last message: userspace/cluster/passing/hello.h */
 };
 
 /* The value of lb_pass_owners. */

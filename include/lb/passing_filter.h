@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The filter says which peers have announced a UDP flow (userspace/passing/conversations.h). No
- * datagram shows whether it is its client's first, so tc_passing asks only these peers.
+ * The filter says which peers have announced a UDP flow
+ * (userspace/cluster/passing/conversations.h). No datagram shows whether it is its client's first,
+ * so tc_passing asks only these peers.
  *
  * A flow is known by a hash of 40 bits. Its highest bits select a bucket, and a slot there has the
  * others and the number of the peer. So a datagram costs one cache line, however many peers there

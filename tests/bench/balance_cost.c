@@ -6,10 +6,10 @@
 
 #include <cmocka.h>
 
-#include "balance/queue.h"
+#include "backend/balance/queue.h"
 #include "base/clock.h"
-#include "unit/balance/fixture.h"
-#include "unit/balance/methods.h"
+#include "unit/backend/balance/fixture.h"
+#include "unit/backend/balance/methods.h"
 
 static void a_pick_among_a_thousand_costs_so_much(void **state)
 {

@@ -17,9 +17,9 @@
 
 #include "base/hash.h"
 #include "kernel/admission/handle.h"
-#include "limits/acl.h"
 #include "packet.h"
 #include "parse_addr.h"
+#include "rule/limits/acl.h"
 #include "tc_admit.skel.h"
 #include "xdp_admit.skel.h"
 

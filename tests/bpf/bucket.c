@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* Runs bpf/lib/bucket.h on the same test cases as userspace/limits/bucket.c. */
-#include "limits/bucket.h"
+/* Runs bpf/lib/bucket.h on the same test cases as userspace/rule/limits/bucket.c. */
+#include "rule/limits/bucket.h"
 
 #include <bpf/bpf.h>
 #include <pthread.h>

@@ -4,8 +4,8 @@
 
 #include "base/clock.h"
 #include "kernel/records.h"
-#include "limits/client_connection_limit.h"
 #include "other_cpu.h"
+#include "rule/limits/client_connection_limit.h"
 #include "tc_nat.h"
 #include "tcp/nat/quotas.h"
 

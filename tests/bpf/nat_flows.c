@@ -2,8 +2,8 @@
 /* The daemon's side of the path `nat` with the real programs: who has a flow, and who logs it. */
 #include "tcp/nat/flows.h"
 
+#include "backend/balance/select.h"
 #include "backend/source/ports.h"
-#include "balance/select.h"
 #include "base/hash.h"
 #include "tc_nat.h"
 #include "tcp/table/table.h"

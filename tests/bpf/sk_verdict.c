@@ -7,7 +7,7 @@
 
 #include "flow.h"
 
-#include "limits/bucket.h"
+#include "rule/limits/bucket.h"
 
 /* --- the daemon's side ------------------------------------------------------------------------ */
 

@@ -14,8 +14,8 @@
 #include <lb/ban.h>
 #include <lb/passing_filter.h>
 
+#include "cluster/passing/peers.h"
 #include "kernel/object.h"
-#include "passing/peers.h"
 #include "tc_passing.skel.h"
 
 #include "packet.h"

@@ -6,7 +6,7 @@
 
 #include "base/cleanup.h"
 #include "kernel/object.h"
-#include "limits/acl.h"
+#include "rule/limits/acl.h"
 
 /* What a socket would send for it. */
 static struct frame_bytes to(unsigned int leg, size_t payload)

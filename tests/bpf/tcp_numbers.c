@@ -4,7 +4,7 @@
 
 #include <poll.h>
 
-#include "copies/prompts.h"
+#include "cluster/copies/prompts.h"
 #include "sandbox.h"
 
 static struct lb_object object;

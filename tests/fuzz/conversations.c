@@ -7,7 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "passing/conversations.h"
+#include "cluster/passing/conversations.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -10,8 +10,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "copies/copier.h"
-#include "copies/link.h"
+#include "cluster/copies/copier.h"
+#include "cluster/copies/link.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

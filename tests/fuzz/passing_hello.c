@@ -9,7 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "passing/peers.h"
+#include "cluster/passing/peers.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -7,10 +7,10 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "backend/failover/backend_state.h"
+#include "backend/failover/drain.h"
 #include "base/clock.h"
 #include "base/server_addr.h"
-#include "failover/backend_state.h"
-#include "failover/drain.h"
 #include "tcp/session/env.h"
 
 /* The members that backends share with entries without an address. */

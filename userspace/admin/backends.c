@@ -9,11 +9,11 @@
 #include "admin/backend_row.h"
 #include "admin/change.h"
 #include "admin/target.h"
+#include "backend/failover/backends.h"
+#include "backend/failover/drain.h"
+#include "backend/failover/health.h"
 #include "base/cleanup.h"
 #include "base/log.h"
-#include "failover/backends.h"
-#include "failover/drain.h"
-#include "failover/health.h"
 #include "service/service.h"
 
 /* --- the list --------------------------------------------------------------------------------- */

@@ -5,9 +5,9 @@
 #include <string.h>
 
 #include "admin/commands.h"
+#include "backend/failover/backends.h"
+#include "backend/failover/drain.h"
 #include "base/cleanup.h"
-#include "failover/backends.h"
-#include "failover/drain.h"
 #include "service/bans.h"
 #include "service/changes.h"
 #include "service/service.h"

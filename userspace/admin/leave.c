@@ -3,7 +3,7 @@
 #include "admin/leave.h"
 
 #include "admin/change.h"
-#include "failover/drain.h"
+#include "backend/failover/drain.h"
 #include "service/service.h"
 
 json_t *lb_admin_leave_status(const struct lb_service *s)

@@ -19,7 +19,7 @@
 #include "kernel/nat/nat.h"
 #include "kernel/same_host/same_host.h"
 #include "kernel/udp/program.h"
-#include "limits/rate_limit.h"
+#include "rule/limits/rate_limit.h"
 #include "service/bans.h"
 #include "service/cluster.h"
 #include "service/rule_path.h"

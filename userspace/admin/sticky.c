@@ -9,9 +9,9 @@
 
 #include "admin/job.h"
 #include "admin/target.h"
+#include "backend/balance/select.h"
+#include "backend/balance/sticky_news.h"
 #include "backend/label.h"
-#include "balance/select.h"
-#include "balance/sticky_news.h"
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "base/plural.h"

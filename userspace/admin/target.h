@@ -6,7 +6,7 @@
 #ifndef LB_ADMIN_TARGET_H
 #define LB_ADMIN_TARGET_H
 
-#include "failover/override.h"
+#include "backend/failover/override.h"
 
 struct lb_target_search {
 	struct lb_backends *backends;

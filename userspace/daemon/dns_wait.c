@@ -2,8 +2,8 @@
 /* See dns_wait.h. */
 #include "daemon/dns_wait.h"
 
+#include "backend/failover/backends.h"
 #include "base/log.h"
-#include "failover/backends.h"
 
 int lb_dns_wait(struct lb_backends *backends, bool (*other_serves)(void *arg), void *arg)
 {

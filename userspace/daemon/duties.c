@@ -6,15 +6,15 @@
 #include <poll.h>
 #include <string.h>
 
-#include "account/access_log.h"
+#include "backend/failover/backends.h"
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/notify.h"
 #include "base/plural.h"
 #include "daemon/restart.h"
-#include "failover/backends.h"
+#include "daemon/upgrade/takeover.h"
+#include "flow/account/access_log.h"
 #include "service/internal.h"
-#include "upgrade/takeover.h"
 
 /* How many messages of the previous daemon lb_run_poll_before() reads at once. */
 #define MESSAGES_MAX 64

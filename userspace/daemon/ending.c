@@ -5,7 +5,6 @@
 #include <poll.h>
 #include <sys/stat.h>
 
-#include "account/access_log.h"
 #include "admin/admin.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
@@ -15,11 +14,12 @@
 #include "daemon/duties.h"
 #include "daemon/restart.h"
 #include "daemon/stop.h"
+#include "daemon/upgrade/offer.h"
+#include "flow/account/access_log.h"
 #include "service/instance.h"
 #include "service/internal.h"
 #include "service/leave.h"
 #include "service/rendezvous.h"
-#include "upgrade/offer.h"
 #include "worker.h"
 
 /* Interval at which a drain checks whether all flows have ended. */

@@ -22,6 +22,8 @@
 #include "daemon/restart.h"
 #include "daemon/start.h"
 #include "daemon/stop.h"
+#include "daemon/upgrade/offer.h"
+#include "daemon/upgrade/takeover.h"
 #include "service/edit_queue.h"
 #include "service/files.h"
 #include "service/instance.h"
@@ -31,8 +33,6 @@
 #include "service/reload.h"
 #include "service/rule.h"
 #include "tcp/table/entries.h"
-#include "upgrade/offer.h"
-#include "upgrade/takeover.h"
 
 /*
  * Longest wait of poll(2) while removed rules still have flows, or while the file has just changed.

@@ -9,11 +9,11 @@
 #include "base/cleanup.h"
 #include "base/listen_fds.h"
 #include "base/log.h"
+#include "daemon/upgrade/takeover.h"
 #include "kernel/migrate.h"
 #include "service/internal.h"
 #include "service/rendezvous.h"
 #include "tcp/session/accept.h"
-#include "upgrade/takeover.h"
 
 /* The other daemon may be starting or ending just now, or busy with another takeover. */
 #define STEP_MS 500

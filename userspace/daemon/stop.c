@@ -8,17 +8,19 @@
 #include <sys/param.h>
 #include <time.h>
 
-#include "account/access_log.h"
 #include "admin/admin.h"
 #include "admin/exporter.h"
+#include "backend/failover/backends.h"
+#include "backend/failover/drain.h"
 #include "backend/source/ports.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/plural.h"
-#include "copies/copies.h"
-#include "failover/backends.h"
-#include "failover/drain.h"
+#include "cluster/copies/copies.h"
+#include "daemon/upgrade/release.h"
+#include "daemon/upgrade/state.h"
+#include "flow/account/access_log.h"
 #include "service/changes.h"
 #include "service/cluster.h"
 #include "service/edit_queue.h"
@@ -32,8 +34,6 @@
 #include "service/sticky.h"
 #include "tcp/nat/nat.h"
 #include "tls/shared_tickets.h"
-#include "upgrade/release.h"
-#include "upgrade/state.h"
 #include "worker.h"
 
 /* Time for flows with sockets in lb_stop_leave(). New clients are refused meanwhile. */

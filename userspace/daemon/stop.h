@@ -10,7 +10,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "account/account.h"
+#include "flow/account/account.h"
 
 struct lb_service;
 

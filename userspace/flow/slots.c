@@ -2,10 +2,10 @@
 /* See slots.h. This file must never count a flow twice in any limit. */
 #include "flow/slots.h"
 
-#include "balance/select.h"
+#include "backend/balance/select.h"
 #include "base/cleanup.h"
-#include "limits/client_connection_limit.h"
-#include "limits/rule_limit.h"
+#include "rule/limits/client_connection_limit.h"
+#include "rule/limits/rule_limit.h"
 #include "rule/sticky.h"
 
 /* A reload may add the limit at any time, but never takes it away. */

@@ -2,8 +2,8 @@
 /* See store.h. This file must never know a kind of flow. */
 #include "flow/store.h"
 
-#include "limits/acl.h"
-#include "limits/ban_list.h"
+#include "rule/limits/acl.h"
+#include "rule/limits/ban_list.h"
 #include "rule/refusal.h"
 
 void lb_flow_stores_add(struct lb_flow_stores *stores, struct lb_flow_store *store, uint32_t worker)

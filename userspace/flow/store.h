@@ -11,7 +11,7 @@
 
 #include <lb/limits.h>
 
-#include "account/account.h"
+#include "flow/account/account.h"
 #include "flow/copy.h"
 #include "flow/snapshot.h"
 #include "loop/rota.h"

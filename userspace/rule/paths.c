@@ -2,7 +2,7 @@
 /* See paths.h. This file must never name a key other than `acceleration` and `balance`. */
 #include "rule/paths.h"
 
-#include "balance/method.h"
+#include "backend/balance/method.h"
 
 static const enum lb_carrier_id paths_asked[] = {
 	[LB_ACCELERATION_RELAY] = LB_CARRIER_RELAY, [LB_ACCELERATION_SOCKMAP] = LB_CARRIER_SOCKMAP,

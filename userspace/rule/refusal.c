@@ -9,8 +9,8 @@
 
 #include "base/clock.h"
 #include "base/log.h"
-#include "limits/acl.h"
-#include "limits/ban_list.h"
+#include "rule/limits/acl.h"
+#include "rule/limits/ban_list.h"
 
 bool lb_is_banned(struct lb_ban_list *bans, const struct lb_rule *rule,
 		  const struct lb_addr *client)

@@ -15,7 +15,7 @@
 
 #include "base/cleanup.h"
 #include "config/sni_routes.h"
-#include "limits/acl.h"
+#include "rule/limits/acl.h"
 #include "tls/backend.h"
 #include "tls/sni.h"
 #include "tls/tls.h"

@@ -3,7 +3,7 @@
 #ifndef LB_RULE_STICKY_H
 #define LB_RULE_STICKY_H
 
-#include "balance/sticky.h"
+#include "backend/balance/sticky.h"
 #include "base/clock.h"
 #include "rule/rule.h"
 

@@ -3,8 +3,8 @@
 #ifndef LB_SERVICE_ACCESS_LOG_H
 #define LB_SERVICE_ACCESS_LOG_H
 
-#include "account/access_log.h"
 #include "config/config.h"
+#include "flow/account/access_log.h"
 
 struct lb_service;
 

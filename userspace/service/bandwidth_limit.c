@@ -4,7 +4,7 @@
 
 #include <lb/limits.h>
 
-#include "limits/bandwidth_limit.h"
+#include "rule/limits/bandwidth_limit.h"
 
 #define LATER_RULES 8u
 

@@ -10,7 +10,7 @@
 #include <jansson.h>
 
 #include "flow/store.h"
-#include "limits/ban_list.h"
+#include "rule/limits/ban_list.h"
 
 struct lb_object;
 struct lb_service;

@@ -10,11 +10,11 @@
 #include <string.h>
 #include <sys/stat.h>
 
+#include "backend/failover/override_list.h"
 #include "base/cleanup.h"
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/plural.h"
-#include "failover/override_list.h"
 #include "service/bans.h"
 #include "service/internal.h"
 #include "service/state_file.h"

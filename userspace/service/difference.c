@@ -10,7 +10,7 @@
 #include <string.h>
 #include <time.h>
 
-#include "balance/method.h"
+#include "backend/balance/method.h"
 #include "base/cleanup.h"
 #include "base/name_index.h"
 #include "base/plural.h"

@@ -11,12 +11,12 @@
 #include <sys/eventfd.h>
 #include <sys/param.h>
 
+#include "backend/failover/drain.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/plural.h"
+#include "cluster/copies/copies.h"
 #include "config/shared.h"
-#include "copies/copies.h"
-#include "failover/drain.h"
 #include "flow/visit.h"
 #include "service/cluster.h"
 #include "service/instance.h"

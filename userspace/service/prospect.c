@@ -6,8 +6,8 @@
 #include "service/prospect.h"
 
 #include "backend/source/origin.h"
-#include "limits/client_connection_limit.h"
-#include "limits/rule_limit.h"
+#include "rule/limits/client_connection_limit.h"
+#include "rule/limits/rule_limit.h"
 #include "rule/refusal.h"
 #include "rule/sticky.h"
 #include "tcp/nat/rates.h"

@@ -8,9 +8,9 @@
 #ifndef LB_SERVICE_PROSPECT_H
 #define LB_SERVICE_PROSPECT_H
 
-#include "balance/select.h"
-#include "limits/rate_limit.h"
-#include "limits/usage.h"
+#include "backend/balance/select.h"
+#include "rule/limits/rate_limit.h"
+#include "rule/limits/usage.h"
 #include "service/service.h"
 
 /* From best to worst. */

@@ -7,8 +7,8 @@
 #include <string.h>
 
 #include "base/clock.h"
-#include "copies/copies.h"
-#include "passing/passing.h"
+#include "cluster/copies/copies.h"
+#include "cluster/passing/passing.h"
 #include "service/internal.h"
 #include "service/leave.h"
 

@@ -13,13 +13,13 @@
 #include <sys/stat.h>
 #include <time.h>
 
+#include "backend/failover/backends.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/plural.h"
 #include "cluster/limits.h"
 #include "config/shared.h"
-#include "failover/backends.h"
 #include "flow/visit.h"
 #include "service/access_log.h"
 #include "service/addresses.h"

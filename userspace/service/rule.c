@@ -9,15 +9,15 @@
 #include <errno.h>
 #include <string.h>
 
+#include "backend/failover/backends.h"
+#include "backend/failover/drain.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
-#include "failover/backends.h"
-#include "failover/drain.h"
 #include "flow/visit.h"
-#include "limits/bandwidth_limit.h"
-#include "limits/client_connection_limit.h"
-#include "limits/rule_limit.h"
+#include "rule/limits/bandwidth_limit.h"
+#include "rule/limits/client_connection_limit.h"
+#include "rule/limits/rule_limit.h"
 #include "rule/paths.h"
 #include "service/bandwidth_limit.h"
 #include "service/bans.h"

@@ -8,13 +8,13 @@
 #include <sys/param.h>
 #include <unistd.h>
 
-#include "account/access_log.h"
-#include "balance/select.h"
+#include "backend/balance/select.h"
+#include "backend/failover/backends.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
-#include "failover/backends.h"
+#include "flow/account/access_log.h"
 #include "flow/visit.h"
-#include "limits/rule_limit.h"
+#include "rule/limits/rule_limit.h"
 #include "service/internal.h"
 #include "service/parts/udp.h"
 #include "tcp/nat/backends.h"

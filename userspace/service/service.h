@@ -15,9 +15,9 @@
 #include <stdint.h>
 #include <sys/types.h>
 
-#include "account/account.h"
 #include "base/log.h"
 #include "config/config.h"
+#include "flow/account/account.h"
 #include "kernel/graft/table.h"
 #include "kernel/same_host/same_host.h"
 #include "kernel/sockmap/tables.h"

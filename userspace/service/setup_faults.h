@@ -3,7 +3,7 @@
 #ifndef LB_SERVICE_SETUP_FAULTS_H
 #define LB_SERVICE_SETUP_FAULTS_H
 
-#include "copies/report.h"
+#include "cluster/copies/report.h"
 #include "host/assignments.h"
 #include "host/netlink.h"
 #include "service/setup.h"

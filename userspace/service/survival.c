@@ -6,10 +6,10 @@
 #include <stdlib.h>
 #include <sys/param.h>
 
+#include "cluster/copies/copies.h"
+#include "cluster/passing/passing.h"
 #include "config/shared.h"
-#include "copies/copies.h"
 #include "flow/visit.h"
-#include "passing/passing.h"
 #include "service/cluster.h"
 #include "service/internal.h"
 

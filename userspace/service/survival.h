@@ -6,9 +6,9 @@
 #ifndef LB_SERVICE_SURVIVAL_H
 #define LB_SERVICE_SURVIVAL_H
 
-#include "copies/report.h"
+#include "cluster/copies/report.h"
+#include "cluster/passing/report.h"
 #include "flow/store.h"
-#include "passing/report.h"
 
 struct lb_config;
 struct lb_service;

@@ -7,12 +7,12 @@
 
 #include <lb/flow.h>
 
+#include "backend/balance/select.h"
 #include "backend/source/source.h"
-#include "balance/select.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/server_addr.h"
-#include "limits/rate_limit.h"
+#include "rule/limits/rate_limit.h"
 #include "rule/refusal.h"
 #include "udp/client_port.h"
 #include "udp/copy/copy.h"

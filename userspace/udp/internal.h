@@ -24,9 +24,9 @@
 
 #include <lb/udp_stock.h>
 
+#include "backend/balance/select.h"
+#include "backend/balance/tried.h"
 #include "backend/failed_tries.h"
-#include "balance/select.h"
-#include "balance/tried.h"
 #include "flow/slots.h"
 #include "udp/inbox.h"
 #include "udp/io.h"

@@ -8,8 +8,8 @@
 
 #include <lb/flow.h>
 
-#include "balance/sticky.h"
-#include "limits/client_key.h"
+#include "backend/balance/sticky.h"
+#include "rule/limits/client_key.h"
 #include "udp/internal.h"
 #include "udp/target.h"
 

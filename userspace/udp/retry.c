@@ -11,8 +11,8 @@
 
 #include <lb/flow.h>
 
-#include "balance/select.h"
-#include "balance/sticky.h"
+#include "backend/balance/select.h"
+#include "backend/balance/sticky.h"
 #include "base/cleanup.h"
 #include "host/networks.h"
 #include "udp/client_port.h"

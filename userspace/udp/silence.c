@@ -4,7 +4,7 @@
 
 #include <sys/param.h>
 
-#include "limits/client_key.h"
+#include "rule/limits/client_key.h"
 #include "udp/internal.h"
 
 /* So many open questions in a row make a backend suspect, and so many turns prove its fault. */

@@ -7,7 +7,7 @@
 
 #include <lb/flow.h>
 
-#include "balance/sticky.h"
+#include "backend/balance/sticky.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "udp/copy/copy.h"

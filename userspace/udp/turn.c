@@ -2,7 +2,7 @@
 /* See turn.h. */
 #include "udp/turn.h"
 
-#include "balance/method.h"
+#include "backend/balance/method.h"
 #include "config/listen.h"
 #include "config/source.h"
 #include "udp/nat/prepare.h"

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 """
 Flows belong to the node that holds their source: through moves, upgrades, deaths, reboots and a
-split brain. tests/unit/copies/ has many more orders of these events, with simulated stores.
+split brain. tests/unit/cluster/copies/ has many more orders of these events, with simulated stores.
 """
 import contextlib
 import ctypes

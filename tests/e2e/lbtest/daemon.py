@@ -21,7 +21,7 @@ LBCTL = BUILD / "lbctl"
 # next).
 PIPES_KEPT = 256
 RSS_KEPT = 64 << 20
-LOG_RINGS = 8 << 20  # twice BURST_BYTES of userspace/account/access_log.c
+LOG_RINGS = 8 << 20  # twice BURST_BYTES of userspace/flow/account/access_log.c
 
 _SANITIZER = re.compile(r"ERROR: \w+Sanitizer|runtime error:")
 _STOPPED = re.compile(r"stopped after [\d.]+ s: of (\d+) flows? (\d+) ended by \w+, "

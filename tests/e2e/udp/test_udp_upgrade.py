@@ -29,7 +29,7 @@ ONE_PORT = {"port_min": 20000, "port_max": 20000}
 # Places in the file of the table: see userspace/udp/table/file.c and include/lb/udp.h.
 BOOT, NETNS, ABI, USED, INDEX = 16, 56, 64, 76, 128
 FLOWS, FLOW_BYTES = INDEX + 2 * 1024 * 64, 256
-PORTS, SYNC = 18, 19  # messages of userspace/upgrade/wire.h
+PORTS, SYNC = 18, 19  # messages of userspace/daemon/upgrade/wire.h
 
 
 def table_of(d):

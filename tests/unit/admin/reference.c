@@ -19,10 +19,10 @@
 #include "backend/failed_tries.h"
 #include "base/addr.h"
 
-#include "account/line.h"
 #include "base/cleanup.h"
 #include "cluster/cipher.h"
 #include "config/schema/schema.h"
+#include "flow/account/line.h"
 #include <lb/admit.h>
 #include <lb/same_host.h>
 

@@ -7,10 +7,10 @@
 
 #include <cmocka.h>
 
-#include "../balance/fixture.h"
-#include "balance/sticky.h"
-#include "limits/client_connection_limit.h"
-#include "limits/rule_limit.h"
+#include "backend/balance/sticky.h"
+#include "rule/limits/client_connection_limit.h"
+#include "rule/limits/rule_limit.h"
+#include "unit/backend/balance/fixture.h"
 
 static struct lb_rule rule;
 static struct lb_addr client;

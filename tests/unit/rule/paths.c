@@ -8,7 +8,7 @@
 #include <cmocka.h>
 
 #include "../config/support.h"
-#include "balance/method.h"
+#include "backend/balance/method.h"
 #include "base/cleanup.h"
 #include "config/schema/schema.h"
 

@@ -9,10 +9,10 @@
 
 #include <lb/flow.h>
 
-#include "../balance/fixture.h"
-#include "limits/rule_limit.h"
+#include "rule/limits/rule_limit.h"
 #include "udp/internal.h"
 #include "udp/report.h"
+#include "unit/backend/balance/fixture.h"
 
 #define ENTRIES   100000u
 #define BACKENDS  100u

@@ -6,8 +6,8 @@
 
 #include <cmocka.h>
 
-#include "../balance/fixture.h"
 #include "udp/shard.h"
+#include "unit/backend/balance/fixture.h"
 
 #define ENTRIES 1024u
 #define FLOODED 1u

@@ -9,15 +9,15 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "balance/select.h"
+#include "backend/balance/select.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
 #include "host/addresses.h"
-#include "limits/acl.h"
-#include "limits/client_connection_limit.h"
-#include "limits/rate_limit.h"
-#include "limits/rule_limit.h"
+#include "rule/limits/acl.h"
+#include "rule/limits/client_connection_limit.h"
+#include "rule/limits/rate_limit.h"
+#include "rule/limits/rule_limit.h"
 #include "service/addresses.h"
 #include "service/admission_log.h"
 #include "service/bans.h"

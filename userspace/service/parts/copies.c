@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: MIT */
 /* Copies of flows as a part of the service. Every node with `cluster.addresses` has them. */
-#include "copies/copies.h"
+#include "cluster/copies/copies.h"
 
 #include <string.h>
 
+#include "backend/failover/backends.h"
+#include "backend/failover/drain.h"
 #include "base/log.h"
+#include "cluster/copies/inbox.h"
 #include "config/shared.h"
-#include "copies/inbox.h"
-#include "failover/backends.h"
-#include "failover/drain.h"
 #include "service/cluster.h"
 #include "service/parts/part.h"
 #include "tcp/session/env.h"

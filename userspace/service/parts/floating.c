@@ -7,11 +7,11 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "backend/failover/backends.h"
 #include "backend/source/source.h"
 #include "base/array.h"
 #include "base/log.h"
 #include "config/shared.h"
-#include "failover/backends.h"
 #include "host/route.h"
 #include "service/parts/part.h"
 

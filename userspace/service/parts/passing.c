@@ -3,7 +3,7 @@
  * Passing as a part of the service. A node with `cluster.addresses` never serves without it: it
  * would reset the connections of its peers.
  */
-#include "passing/passing.h"
+#include "cluster/passing/passing.h"
 
 #include <errno.h>
 #include <string.h>
@@ -11,8 +11,8 @@
 
 #include "base/cleanup.h"
 #include "base/log.h"
+#include "cluster/passing/plan.h"
 #include "config/shared.h"
-#include "passing/plan.h"
 #include "service/cluster.h"
 #include "service/parts/part.h"
 #include "service/parts/udp.h"

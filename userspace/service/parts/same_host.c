@@ -12,9 +12,9 @@
 
 #include <string.h>
 
+#include "backend/failover/backends.h"
 #include "base/clock.h"
 #include "base/log.h"
-#include "failover/backends.h"
 #include "service/parts/part.h"
 
 #define SOCKETS_MAX 262144u

@@ -6,11 +6,11 @@
 #include <string.h>
 #include <sys/param.h>
 
+#include "backend/failover/backends.h"
+#include "backend/failover/drain.h"
 #include "base/log.h"
 #include "base/plural.h"
 #include "config/shared.h"
-#include "failover/backends.h"
-#include "failover/drain.h"
 #include "rule/paths.h"
 #include "service/instance.h"
 #include "service/parts/part.h"

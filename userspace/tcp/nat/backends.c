@@ -18,7 +18,7 @@
 #include <string.h>
 #include <sys/random.h>
 
-#include "balance/select.h"
+#include "backend/balance/select.h"
 #include "base/cleanup.h"
 #include "base/hash.h"
 #include "tcp/nat/record.h"

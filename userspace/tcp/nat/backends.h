@@ -6,7 +6,7 @@
 #ifndef LB_TCP_NAT_BACKENDS_H
 #define LB_TCP_NAT_BACKENDS_H
 
-#include "account/account.h"
+#include "flow/account/account.h"
 #include "kernel/nat/nat.h"
 #include "tcp/table/entries.h"
 

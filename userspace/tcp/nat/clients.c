@@ -8,7 +8,7 @@
 #include "base/log.h"
 #include "kernel/nat/conns.h"
 #include "kernel/nat/nat.h"
-#include "limits/client_connection_limit.h"
+#include "rule/limits/client_connection_limit.h"
 #include "rule/paths.h"
 #include "rule/rule.h"
 #include "tcp/nat/nat.h"

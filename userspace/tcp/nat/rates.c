@@ -6,7 +6,7 @@
 #include <string.h>
 
 #include "base/cleanup.h"
-#include "limits/client_key.h"
+#include "rule/limits/client_key.h"
 
 /* --- between the tables ----------------------------------------------------------------------- */
 

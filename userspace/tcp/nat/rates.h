@@ -12,7 +12,7 @@
 
 #include "base/addr.h"
 #include "kernel/nat/nat.h"
-#include "limits/rate_limit.h"
+#include "rule/limits/rate_limit.h"
 
 /*
  * The kernel takes over the buckets of <limit>, that of the rule with the index <rule>, or learns

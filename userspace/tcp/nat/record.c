@@ -8,9 +8,9 @@
 #include <errno.h>
 #include <string.h>
 
-#include "account/account.h"
 #include "backend/failed_tries.h"
 #include "base/cleanup.h"
+#include "flow/account/account.h"
 #include "kernel/nat/nat.h"
 #include "rule/sticky.h"
 #include "tcp/table/record.h"

@@ -8,7 +8,7 @@
 
 #include <lb/nat.h>
 
-#include "account/account.h"
+#include "flow/account/account.h"
 #include "tcp/table/entries.h"
 
 /*

@@ -9,9 +9,9 @@
  */
 #include <string.h>
 
-#include "balance/select.h"
+#include "backend/balance/select.h"
 #include "base/cleanup.h"
-#include "limits/rule_limit.h"
+#include "rule/limits/rule_limit.h"
 #include "tcp/nat/handle.h"
 #include "tcp/nat/record.h"
 

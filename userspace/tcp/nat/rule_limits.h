@@ -8,7 +8,7 @@
 #define LB_TCP_NAT_RULE_LIMITS_H
 
 #include "kernel/nat/nat.h"
-#include "limits/rule_limit.h"
+#include "rule/limits/rule_limit.h"
 #include "rule/rule.h"
 
 struct lb_nat_rule_list {

@@ -16,9 +16,9 @@
 #include <string.h>
 #include <sys/param.h>
 
+#include "backend/balance/method.h"
+#include "backend/balance/select.h"
 #include "backend/source/source.h"
-#include "balance/method.h"
-#include "balance/select.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/hash.h"
@@ -28,7 +28,7 @@
 #include "host/route.h"
 #include "kernel/nat/nat.h"
 #include "kernel/nat/routes.h"
-#include "limits/acl.h"
+#include "rule/limits/acl.h"
 #include "rule/paths.h"
 #include "rule/rule.h"
 #include "tcp/nat/backends.h"

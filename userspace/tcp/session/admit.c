@@ -9,7 +9,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "kernel/admission/admit.h"
-#include "limits/rate_limit.h"
+#include "rule/limits/rate_limit.h"
 #include "rule/refusal.h"
 #include "tcp/nat/rates.h"
 #include "tcp/session/session_graft.h"

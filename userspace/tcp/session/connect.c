@@ -25,7 +25,7 @@
 #include "base/shortage.h"
 #include "base/unix_addr.h"
 #include "kernel/nat/nat.h"
-#include "limits/client_key.h"
+#include "rule/limits/client_key.h"
 #include "rule/sticky.h"
 #include "tcp/nat/leases.h"
 #include "tcp/nat/record.h"

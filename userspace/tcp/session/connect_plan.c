@@ -4,7 +4,7 @@
 
 #include <sys/param.h>
 
-#include "balance/sticky.h"
+#include "backend/balance/sticky.h"
 #include "tcp/session/recheck.h"
 #include "tcp/session/session.h"
 

@@ -26,8 +26,8 @@
 
 #include <lb/flow.h>
 
-#include "balance/select.h"
-#include "balance/tried.h"
+#include "backend/balance/select.h"
+#include "backend/balance/tried.h"
 
 struct lb_session;
 

@@ -3,10 +3,10 @@
 #ifndef LB_TCP_SESSION_ENV_H
 #define LB_TCP_SESSION_ENV_H
 
-#include "account/account.h"
-#include "balance/queue.h"
+#include "backend/balance/queue.h"
 #include "base/fd_budget.h"
 #include "base/slab.h"
+#include "flow/account/account.h"
 #include "rule/rule.h"
 #include "tcp/session/handshake_row.h"
 #include "tcp/session/recheck.h"

@@ -7,7 +7,7 @@
 #define LB_TCP_SESSION_SESSION_H
 
 #include "flow/slots.h"
-#include "limits/bandwidth_limit.h"
+#include "rule/limits/bandwidth_limit.h"
 #include "rule/paths.h"
 #include "tcp/session/connect_plan.h"
 #include "tcp/session/env.h"

@@ -9,8 +9,8 @@
 #include <errno.h>
 #include <sys/param.h>
 
-#include "limits/client_key.h"
-#include "limits/rule_limit.h"
+#include "rule/limits/client_key.h"
+#include "rule/limits/rule_limit.h"
 #include "tcp/session/closed_client.h"
 
 /* The end of a wait without a time limit. */

@@ -4,7 +4,7 @@
 
 #include <sched.h>
 
-#include "account/account.h"
+#include "flow/account/account.h"
 
 static struct lb_graft_note *note_place(struct lb_grafts *grafts, uint32_t entry)
 {

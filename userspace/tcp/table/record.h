@@ -6,7 +6,7 @@
 #ifndef LB_TCP_TABLE_RECORD_H
 #define LB_TCP_TABLE_RECORD_H
 
-#include "account/account.h"
+#include "flow/account/account.h"
 #include "tcp/table/note.h"
 
 /* Returns the carrier that the graft counts as. It is `nat` if the kernel began the flow. */

@@ -10,15 +10,15 @@
 
 #include <lb/flow.h>
 
+#include "backend/balance/method.h"
 #include "backend/source/source.h"
-#include "balance/method.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "config/portless.h"
 #include "config/source.h"
 #include "host/conntrack.h"
 #include "kernel/udp/program.h"
-#include "limits/acl.h"
+#include "rule/limits/acl.h"
 #include "rule/paths.h"
 #include "udp/nat/stock.h"
 #include "udp/offload/offload.h"

@@ -9,10 +9,10 @@
 #include <lb/flow.h>
 #include <lb/udp_offload.h>
 
+#include "backend/balance/select.h"
 #include "backend/source/source.h"
-#include "balance/select.h"
 #include "base/cleanup.h"
-#include "limits/acl.h"
+#include "rule/limits/acl.h"
 
 #define NS_PER_MS 1000000ull
 /* Unless the daemon prolongs them, entries expire after this time. So they end with it. */

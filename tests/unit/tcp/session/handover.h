@@ -22,7 +22,7 @@
 
 #include "base/cleanup.h"
 #include "base/clock.h"
-#include "limits/client_connection_limit.h"
+#include "rule/limits/client_connection_limit.h"
 #include "rule/router.h"
 #include "tcp/session/handover.h"
 #include "tcp/session/session.h"

@@ -11,7 +11,7 @@
 
 #include <cmocka.h>
 
-#include "limits/client_connection_limit.h"
+#include "rule/limits/client_connection_limit.h"
 #include "unit/tcp/table/table.h"
 
 static void close_both_ways(struct lb_graft *g)

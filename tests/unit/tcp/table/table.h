@@ -11,8 +11,8 @@
 
 #include <lb/graft.h>
 
+#include "backend/balance/queue.h"
 #include "backend/source/ports.h"
-#include "balance/queue.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/hash.h"

@@ -13,12 +13,12 @@
 
 #include <lb/flow.h>
 
-#include "../../balance/fixture.h"
 #include "backend/source/source.h"
-#include "limits/ban_list.h"
-#include "limits/rule_limit.h"
+#include "rule/limits/ban_list.h"
+#include "rule/limits/rule_limit.h"
 #include "udp/adopt.h"
 #include "udp/report.h"
+#include "unit/backend/balance/fixture.h"
 
 #define ENTRIES   64u
 #define NS_PER_MS 1000000ull

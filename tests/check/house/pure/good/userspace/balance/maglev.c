@@ -1,5 +1,0 @@
-/* SPDX-License-Identifier: MIT */
-#include <stdint.h>
-#include <time_units.h>
-
-#include "balance/balance.h"

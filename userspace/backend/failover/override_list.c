@@ -1,0 +1,394 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See override_list.h. Only the watching thread changes pools, so it reads them without the lock.
+ */
+#include "backend/failover/override_list.h"
+
+#include <errno.h>
+#include <string.h>
+
+#include "backend/failover/absent.h"
+#include "backend/failover/drain.h"
+#include "backend/failover/override.h"
+#include "backend/failover/rebalance.h"
+#include "base/cleanup.h"
+#include "base/clock.h"
+#include "base/log.h"
+#include "base/server_addr.h"
+
+#define WEIGHT_MAX 256
+
+/* A call that runs in the watching thread. */
+struct call {
+	struct lb_backends *backends;
+	json_t *list;
+	const char *rule;
+	bool all;
+	int err;
+};
+
+bool lb_rule_name_is_within(const char *name, const char *rule)
+{
+	size_t length = rule ? strlen(rule) : 0;
+
+	return !rule || (!strncmp(name, rule, length) && (!name[length] || name[length] == '/'));
+}
+
+static struct lb_target overrides_target(const struct lb_rule *rule, struct lb_pool_entry *entry)
+{
+	struct lb_target t = {rule, rule->pool->backends, rule->pool->count, entry, NULL};
+
+	for (uint32_t i = 0; i < t.count && !t.one; i++)
+		if (t.all[i]->entry == entry)
+			t.one = t.all[i];
+	return t;
+}
+
+static struct lb_pool_entry *overrides_entry_of(struct lb_list *node)
+{
+	return lb_container_of(node, struct lb_pool_entry, node);
+}
+
+static uint8_t overrides_out_in_file(const struct lb_pool_entry *e)
+{
+	return e->config.drain ? LB_BACKEND_DRAINS : 0;
+}
+
+/* Calls <fn> for each rule and SNI route that <c> is about. */
+static void overrides_each_rule(struct call *c, void (*fn)(struct call *c, struct lb_rule *rule))
+{
+	struct lb_rule *rules;
+	size_t count = lb_backends_rules(c->backends, &rules);
+
+	for (size_t i = 0; i < count; i++)
+		if (lb_backends_is_served(c->backends, i) &&
+		    lb_rule_name_is_within(rules[i].config->name, c->rule))
+			fn(c, &rules[i]);
+}
+
+/* Calls <fn> for each backend of <rule> that absent.h keeps. */
+static void overrides_each_absent(struct call *c, const struct lb_rule *rule,
+				  void (*fn)(struct call *c, const struct lb_rule *rule,
+					     struct lb_backend *b))
+{
+	struct lb_backend **all = NULL;
+	uint32_t count = 0;
+
+	lb_absent_review_all(rule->pool, false);
+	if (lb_pool_snapshot_left(rule->pool, &all, &count))
+		c->err = -ENOMEM;
+	for (uint32_t i = 0; i < count; i++)
+		if (all[i]->kept_until_ms)
+			fn(c, rule, all[i]);
+	lb_pool_snapshot_free(&all, count);
+}
+
+/* --- list ------------------------------------------------------------------------------------- */
+
+static void overrides_put(struct call *c, json_t *item, const char *key, json_t *value)
+{
+	if (json_object_set_new(item, key, value))
+		c->err = -ENOMEM;
+}
+
+static void overrides_put_deadline(struct call *c, json_t *item, const struct lb_backend *b)
+{
+	struct lb_drain_report r;
+
+	if (!b || !lb_drain_report(lb_backends_drains(c->backends), b, &r))
+		return;
+	if (r.cut_in_ms != LB_DRAIN_NEVER)
+		overrides_put(
+			c, item, "deadline_ms",
+			json_integer((json_int_t)lb_clock_real_ms() + (json_int_t)r.cut_in_ms));
+	else if (!r.closes_idle)
+		overrides_put(c, item, "deadline_ms", json_string("never"));
+}
+
+/* Adds an item for <t>, which has the bits <out> in place of <usual>. <weight> 0: the usual one. */
+static void overrides_add(struct call *c, const struct lb_target *t, uint8_t out, uint8_t usual,
+			  uint32_t weight)
+{
+	const struct lb_pool_entry *e = t->entry ?: t->one->entry;
+	char addr[LB_ADDR_STR_MAX];
+	json_t *item = json_pack("{s:s,s:s,s:s*,s:s*}", "rule", t->rule->config->name, "backend",
+				 e->config.addr, "name", lb_entry_name(e), "address",
+				 t->entry ? NULL : lb_server_addr_format(&t->one->addr, addr));
+
+	if ((out ^ usual) & LB_BACKEND_DRAINS)
+		overrides_put(c, item, "drain", json_boolean(out & LB_BACKEND_DRAINS));
+	if (out & ~usual & LB_BACKEND_DRAINS)
+		overrides_put_deadline(c, item, t->one);
+	if ((out ^ usual) & LB_BACKEND_DISABLED)
+		overrides_put(c, item, "disabled", json_boolean(out & LB_BACKEND_DISABLED));
+	if (weight) {
+		overrides_put(c, item, "weight", json_integer(weight));
+		overrides_put(c, item, "file_weight", json_integer(e->config.weight));
+	}
+	if (json_array_append_new(c->list, item))
+		c->err = -ENOMEM;
+}
+
+static void overrides_list_address(struct call *c, const struct lb_rule *rule, struct lb_backend *b)
+{
+	uint8_t out = b->out & LB_BACKEND_OVERRIDDEN;
+	bool weighed = lb_backend_has_own_weight(b);
+
+	if (out != b->entry->out || weighed)
+		overrides_add(c, &(struct lb_target){.rule = rule, .one = b}, out, b->entry->out,
+			      weighed ? b->whole_weight / b->part / LB_WEIGHT_UNIT : 0);
+}
+
+static void overrides_list_rule(struct call *c, struct lb_rule *rule)
+{
+	lb_list_for_each (node, &rule->pool->entries) {
+		struct lb_pool_entry *e = overrides_entry_of(node);
+		uint32_t weight = e->whole_weight / LB_WEIGHT_UNIT;
+		struct lb_target t;
+
+		if (e->out == overrides_out_in_file(e) && weight == e->config.weight)
+			continue;
+		t = overrides_target(rule, e);
+		overrides_add(c, &t, e->out, overrides_out_in_file(e),
+			      weight == e->config.weight ? 0 : weight);
+	}
+	for (uint32_t i = 0; i < rule->pool->count; i++)
+		overrides_list_address(c, rule, rule->pool->backends[i]);
+	overrides_each_absent(c, rule, overrides_list_address);
+}
+
+static void overrides_do_list(void *arg)
+{
+	overrides_each_rule(arg, overrides_list_rule);
+}
+
+json_t *lb_overrides_list(struct lb_backends *b)
+{
+	struct call c = {.backends = b, .list = json_array()};
+
+	if (c.list)
+		lb_backends_call(b, overrides_do_list, &c);
+	if (!c.err)
+		return c.list;
+	json_decref(c.list);
+	return NULL;
+}
+
+/* --- restore ---------------------------------------------------------------------------------- */
+
+struct item {
+	const char *rule, *backend, *address;
+	int drain, disabled; /* -1: as usual */
+	int weight, file_weight;
+	json_t *deadline;
+};
+
+static bool overrides_read(const json_t *j, struct item *it)
+{
+	*it = (struct item){.drain = -1, .disabled = -1};
+	if (json_unpack((json_t *)j, "{s:s,s:s,s?s,s?b,s?b,s?i,s?i,s?o}", "rule", &it->rule,
+			"backend", &it->backend, "address", &it->address, "drain", &it->drain,
+			"disabled", &it->disabled, "weight", &it->weight, "file_weight",
+			&it->file_weight, "deadline_ms", &it->deadline))
+		return false;
+	return it->weight >= 0 && it->weight <= WEIGHT_MAX &&
+	       (!it->deadline || json_is_string(it->deadline) ||
+		json_integer_value(it->deadline) > 0);
+}
+
+bool lb_overrides_are_sound(const json_t *list)
+{
+	struct item it;
+
+	for (size_t i = 0; i < json_array_size(list); i++)
+		if (!overrides_read(json_array_get(list, i), &it))
+			return false;
+	return json_is_array(list);
+}
+
+/* The target of an item. */
+struct found {
+	struct lb_target t;
+	struct lb_backend *held; /* with a reference, if the item is about one address */
+};
+
+static void overrides_release(struct found *f)
+{
+	if (f->held)
+		lb_absent_review(f->held);
+	lb_pool_put(&f->held);
+}
+
+static bool overrides_find_in(const struct lb_rule *rule, const struct item *it, struct found *f)
+{
+	struct lb_addr addr;
+
+	lb_list_for_each (node, &rule->pool->entries)
+		if (!strcmp(overrides_entry_of(node)->config.addr, it->backend))
+			f->t = overrides_target(rule, overrides_entry_of(node));
+	if (!it->address || !f->t.entry)
+		return f->t.entry;
+	/* The name may lack this address now, as while DNS is down. */
+	if (!lb_server_addr_parse(it->address, &addr))
+		f->held = lb_pool_adopt(rule->pool, rule->config, it->backend, &addr);
+	f->t = (struct lb_target){.rule = rule, .all = &f->held, .count = 1, .one = f->held};
+	return f->held;
+}
+
+/* Reads the item <j>, and finds its target. */
+static bool overrides_find(struct lb_backends *b, const json_t *j, struct item *it, struct found *f)
+{
+	struct lb_rule *rules;
+	size_t count = lb_backends_rules(b, &rules);
+
+	if (!overrides_read(j, it))
+		return false;
+	for (size_t i = 0; i < count; i++)
+		if (lb_backends_is_served(b, i) && !strcmp(rules[i].config->name, it->rule))
+			return overrides_find_in(&rules[i], it, f);
+	return false;
+}
+
+static void overrides_restore_weight(const struct lb_target *t, const struct item *it)
+{
+	const struct lb_pool_entry *e = t->entry ?: t->one->entry;
+
+	if (it->weight && it->file_weight == (int)e->config.weight)
+		(void)lb_override_weigh(t, (uint32_t)it->weight);
+}
+
+static void overrides_mark_bit(const struct lb_target *t, uint8_t bit, int on)
+{
+	if (on < 0)
+		return;
+	if (t->entry)
+		t->entry->out = (uint8_t)(on ? t->entry->out | bit : t->entry->out & ~bit);
+	for (uint32_t i = 0; i < t->count; i++)
+		if (lb_target_has(t, t->all[i]))
+			lb_select_mark_only(t->rule->select, t->all[i], bit, on);
+}
+
+void lb_overrides_mark(struct lb_backends *b, const json_t *list)
+{
+	for (size_t i = 0; i < json_array_size(list); i++) {
+		LB_AUTO(overrides_release) struct found f = {0};
+		struct item it;
+
+		if (!overrides_find(b, json_array_get(list, i), &it, &f))
+			continue;
+		overrides_mark_bit(&f.t, LB_BACKEND_DRAINS, it.drain);
+		overrides_mark_bit(&f.t, LB_BACKEND_DISABLED, it.disabled);
+		overrides_restore_weight(&f.t, &it);
+		lb_rebalance_now(f.t.rule);
+	}
+}
+
+/* The argument for lb_drain_begin(). A deadline that has passed still lets idle flows close. */
+static uint64_t overrides_drain_ms(const struct item *it)
+{
+	uint64_t until = (uint64_t)json_integer_value(it->deadline), now = lb_clock_real_ms();
+
+	if (!until)
+		return it->deadline ? LB_DRAIN_NEVER : LB_DRAIN_OPEN;
+	return until > now ? until - now : 1;
+}
+
+static void overrides_do_restore(void *arg)
+{
+	const struct call *c = arg;
+
+	for (size_t i = 0; i < json_array_size(c->list); i++) {
+		LB_AUTO(overrides_release) struct found f = {0};
+		struct item it;
+
+		if (!overrides_find(c->backends, json_array_get(c->list, i), &it, &f))
+			continue;
+		if (it.drain > 0 && lb_override_drain(c->backends, &f.t, overrides_drain_ms(&it)))
+			lb_warn("rule %s: backend %s cannot be drained: out of memory", it.rule,
+				it.backend);
+		if (it.disabled >= 0)
+			(void)lb_override_disable(c->backends, &f.t, it.disabled);
+		if (!it.drain)
+			(void)lb_override_undrain(c->backends, &f.t);
+		overrides_restore_weight(&f.t, &it);
+	}
+}
+
+void lb_overrides_restore(struct lb_backends *b, const json_t *list)
+{
+	struct call c = {.backends = b, .list = (json_t *)list};
+
+	if (json_array_size(list))
+		lb_backends_call(b, overrides_do_restore, &c);
+}
+
+/* --- revert ----------------------------------------------------------------------------------- */
+
+static bool overrides_is_weighed(const struct lb_target *t)
+{
+	uint32_t usual = t->entry->config.weight * LB_WEIGHT_UNIT;
+
+	for (uint32_t i = 0; i < t->count; i++)
+		if (lb_target_has(t, t->all[i]) &&
+		    t->all[i]->whole_weight != lb_backend_whole_weight(t->all[i], usual))
+			return true;
+	return t->entry->whole_weight != usual;
+}
+
+static void overrides_revert_entry(struct call *c, const struct lb_target *t)
+{
+	const struct lb_timeouts_config *timeouts = &t->rule->config->timeouts;
+	const struct lb_pool_entry *e = t->entry;
+
+	if (e->config.drain && !c->all)
+		return;
+	if (e->config.drain &&
+	    (!(e->out & LB_BACKEND_DRAINS) || !lb_target_is(t, LB_BACKEND_DRAINS, true)) &&
+	    lb_override_drain(c->backends, t,
+			      timeouts->has_drain_ms ? timeouts->drain_ms : LB_DRAIN_OPEN))
+		c->err = -ENOMEM;
+	if (overrides_is_weighed(t))
+		(void)lb_override_weigh(t, e->config.weight);
+	if (!e->config.drain)
+		(void)lb_override_undrain(c->backends, t);
+	(void)lb_override_disable(c->backends, t, false);
+}
+
+static void overrides_revert_absent(struct call *c, const struct lb_rule *rule,
+				    struct lb_backend *b)
+{
+	const struct lb_target t = {.rule = rule, .all = &b, .count = 1, .one = b};
+
+	(void)lb_override_weigh(&t, b->entry->whole_weight / LB_WEIGHT_UNIT);
+	(void)lb_override_disable(c->backends, &t, b->entry->out & LB_BACKEND_DISABLED);
+	if (!(b->entry->out & LB_BACKEND_DRAINS))
+		(void)lb_override_undrain(c->backends, &t);
+	else if (lb_override_drain(c->backends, &t, LB_DRAIN_OPEN))
+		c->err = -ENOMEM;
+}
+
+static void overrides_revert_rule(struct call *c, struct lb_rule *rule)
+{
+	lb_list_for_each (node, &rule->pool->entries) {
+		const struct lb_target t = overrides_target(rule, overrides_entry_of(node));
+
+		/* An added backend is about to go, and must not get clients before. */
+		if (t.entry->config.origin < LB_BACKEND_ADDED_NOW)
+			overrides_revert_entry(c, &t);
+	}
+	if (c->all)
+		overrides_each_absent(c, rule, overrides_revert_absent);
+}
+
+static void overrides_do_revert(void *arg)
+{
+	overrides_each_rule(arg, overrides_revert_rule);
+}
+
+int lb_overrides_revert(struct lb_backends *b, const char *rule, bool all)
+{
+	struct call c = {.backends = b, .rule = rule, .all = all};
+
+	lb_backends_call(b, overrides_do_revert, &c);
+	return c.err;
+}

@@ -1,0 +1,290 @@
+/* SPDX-License-Identifier: MIT */
+/* The peers of a copier: which ones answer, which have restarted, and who is the heir. */
+#include "base/hash.h"
+#include "cluster/copies/copier_state.h"
+
+/* A member that has not answered in this time is an older version, or has no shared addresses. */
+#define MUTE_MS 2000
+/* A starting node waits so long for members that its configuration lets it expect. */
+#define MISSING_MS 3000
+/* When a partition ends, the peers answer again within this time of each other. */
+#define STEADY_MS 3000
+
+struct copier_peer *copier_peer_find(struct lb_copier *c, uint64_t id)
+{
+	copier_for_each_peer (i, c->used)
+		if (c->peers[i].id == id)
+			return &c->peers[i];
+	return NULL;
+}
+
+void copier_peers_tell(struct lb_copier *c)
+{
+	copier_for_each_peer (i, c->used)
+		c->peers[i].stream.knows_state = false;
+}
+
+/* --- members ---------------------------------------------------------------------------------- */
+
+/* Has the peer removed that has been gone for the longest time. */
+static void peer_make_room(struct lb_copier *c)
+{
+	struct copier_peer *oldest = NULL;
+
+	copier_for_each_peer (i, c->used) {
+		struct copier_peer *p = &c->peers[i];
+
+		if (!p->is_member && (!oldest || p->heard_ns < oldest->heard_ns))
+			oldest = p;
+	}
+	if (oldest)
+		oldest->is_forgotten = true;
+	else
+		c->crowded_ns = c->now_ns;
+}
+
+static struct copier_peer *peer_add(struct lb_copier *c, uint64_t id, const char *name)
+{
+	uint32_t index = (uint32_t)__builtin_ctz(~c->used);
+	struct copier_peer *p = &c->peers[index];
+
+	*p = (struct copier_peer){
+		.id = id, .index = index, .bit = 1u << index, .next = &c->records};
+	(void)snprintf(p->name, sizeof(p->name), "%s", name);
+	lb_copy_link_init(&p->link, lb_random_next(&c->random));
+	c->used |= p->bit;
+	return p;
+}
+
+void lb_copier_member(struct lb_copier *c, int64_t now_ns, uint64_t id, const char *name,
+		      enum lb_member_state state)
+{
+	struct copier_peer *p = copier_peer_find(c, id);
+	bool is_member = state <= LB_MEMBER_SUSPECT;
+
+	copier_advance(c, now_ns);
+	if (!p && is_member && id != c->params.id) {
+		if (~c->used)
+			p = peer_add(c, id, name);
+		else
+			peer_make_room(c);
+	}
+	if (!p)
+		return;
+	if (is_member && !p->is_member) {
+		p->joined_ns = c->now_ns;
+		p->link.owes_ack = true;
+	}
+	p->is_member = is_member;
+}
+
+void lb_copier_member_forgotten(struct lb_copier *c, uint64_t id)
+{
+	struct copier_peer *p = copier_peer_find(c, id);
+
+	if (p)
+		p->is_forgotten = true;
+}
+
+void lb_copier_receive(struct lb_copier *c, int64_t now_ns, uint64_t from, const uint8_t *bytes,
+		       size_t len)
+{
+	struct copier_peer *p = copier_peer_find(c, from);
+	int r;
+
+	copier_advance(c, now_ns);
+	r = p ? lb_copy_link_receive(&p->link, c->now_ns, bytes, len) : 0;
+	c->totals.malformed += r < 0;
+	if (r > 0 && p->stream.is_greeted && !p->link.was_reset)
+		p->heard_ns = c->now_ns;
+}
+
+/* --- restarts --------------------------------------------------------------------------------- */
+
+/* The peer may have lost all that we have sent. Whether it still has its flows is not known yet. */
+static void peer_doubt_record(struct lb_copier *c, struct copier_record *r, struct copier_peer *p)
+{
+	r->former |= r->owners & p->bit;
+	r->owners &= ~p->bit;
+	r->givers &= ~p->bit;
+	r->sent &= ~p->bit;
+	r->acked &= ~p->bit;
+	if (r->offered_to == p->index + 1)
+		r->offered_to = 0;
+	if (r->given_by == p->index + 1)
+		r->given_by = 0;
+}
+
+/* The peer does not have the flow, and has not ended it. So a copy becomes stranded. */
+static void peer_leave_record(struct lb_copier *c, struct copier_record *r, struct copier_peer *p)
+{
+	r->former &= ~p->bit;
+	r->known &= ~p->bit;
+	r->withdrawn &= ~p->bit;
+}
+
+static void peer_leave_lost(struct lb_copier *c, struct copier_record *r, struct copier_peer *p)
+{
+	if (!(p->adopted >> r->kind & 1))
+		peer_leave_record(c, r, p);
+}
+
+static void peer_reset(struct lb_copier *c, struct copier_peer *p)
+{
+	free(p->stream.refusals);
+	p->stream = (struct copier_stream){};
+	p->link.was_reset = p->lacks_copies = false;
+	copier_records_each(c, p, peer_doubt_record);
+	lb_list_for_each (it, &c->sources) {
+		struct copier_source *s = lb_container_of(it, struct copier_source, node);
+
+		s->told[p->index] = s->heard[p->index] = 0;
+	}
+}
+
+void copier_peer_fini(struct copier_peer *p)
+{
+	free(p->stream.refusals);
+	lb_copy_link_fini(&p->link);
+}
+
+static void peer_remove(struct lb_copier *c, struct copier_peer *p)
+{
+	peer_reset(c, p);
+	copier_records_each(c, p, peer_leave_record);
+	copier_sources_commit(c, p);
+	copier_peer_fini(p);
+	c->used &= ~p->bit;
+}
+
+void copier_peers_tidy(struct lb_copier *c)
+{
+	copier_for_each_peer (i, c->used) {
+		struct copier_peer *p = &c->peers[i];
+
+		if (p->is_forgotten)
+			peer_remove(c, p);
+		else if (p->link.was_reset)
+			peer_reset(c, p);
+	}
+}
+
+void copier_peer_hear_node(struct lb_copier *c, struct copier_peer *p,
+			   const struct lb_copy_message *m)
+{
+	if (!p->stream.is_greeted) {
+		p->adopted = m->adopted;
+		if (p->session && p->session != m->session)
+			copier_records_each(c, p, peer_leave_lost);
+		p->session = m->session ?: 1;
+		p->stream.is_greeted = true;
+		p->heard_ns = c->now_ns;
+		c->has_new_heir |= p == c->heir;
+		copier_records_repeat(c, p->bit);
+		copier_want_review(c);
+	}
+	p->heir = m->heir;
+	p->is_leaving = m->flags & LB_NODE_IS_LEAVING;
+	copier_sources_commit(c, p);
+}
+
+/* --- the heir --------------------------------------------------------------------------------- */
+
+static bool peer_is_usable(const struct lb_copier *c, const struct copier_peer *p)
+{
+	return c->reachable & p->bit && !p->is_leaving;
+}
+
+struct copier_peer *copier_peer_on_chain(struct lb_copier *c, uint64_t id)
+{
+	for (unsigned int steps = 0; steps < LB_COPIES_PEERS_MAX; steps++) {
+		struct copier_peer *p = copier_peer_find(c, id);
+
+		if (!p || peer_is_usable(c, p))
+			return p;
+		id = p->heir;
+	}
+	return NULL;
+}
+
+/* Each node takes the one whose id follows its own, so that they do not all take the same. */
+static struct copier_peer *peer_find_any(struct lb_copier *c)
+{
+	struct copier_peer *best = NULL;
+
+	copier_for_each_peer (i, c->reachable) {
+		struct copier_peer *p = &c->peers[i];
+
+		if (peer_is_usable(c, p) &&
+		    (!best || p->id - c->params.id < best->id - c->params.id))
+			best = p;
+	}
+	return best;
+}
+
+/* A node without `cluster.heir` has one too, for the flows that it inherits. */
+static void peers_choose_heir(struct lb_copier *c)
+{
+	struct copier_peer *heir = copier_peer_on_chain(c, c->heir_id);
+
+	if (!heir && c->has_caught_up)
+		heir = peer_find_any(c);
+	c->has_new_heir |= heir != c->heir;
+	c->heir = heir;
+}
+
+/* --- who answers ------------------------------------------------------------------------------ */
+
+static bool peer_is_awaited(const struct lb_copier *c, const struct copier_peer *p)
+{
+	if (!p->is_member || p->stream.has_all)
+		return false;
+	return c->reachable & p->bit || c->now_ns - p->joined_ns < COPIER_MS(MUTE_MS);
+}
+
+static bool peers_have_answered(const struct lb_copier *c)
+{
+	int64_t waited_ns = c->now_ns - c->start_ns;
+	uint32_t nodes = 1;
+
+	if (waited_ns >= COPIER_MS(LB_COPIER_START_MS))
+		return true;
+	copier_for_each_peer (i, c->used) {
+		if (peer_is_awaited(c, &c->peers[i]))
+			return false;
+		nodes += c->peers[i].is_member;
+	}
+	return nodes > 1 && (nodes >= c->params.nodes_min || waited_ns >= COPIER_MS(MISSING_MS));
+}
+
+static void peers_find_reachable(struct lb_copier *c)
+{
+	uint32_t reachable = 0, steady = 0;
+
+	copier_for_each_peer (i, c->used) {
+		struct copier_peer *p = &c->peers[i];
+
+		if (!p->session || !p->is_member ||
+		    c->now_ns - p->heard_ns >= COPIER_MS(LB_COPIER_SILENT_MS))
+			continue;
+		if (!(c->reachable & p->bit))
+			p->reachable_ns = c->now_ns;
+		reachable |= p->bit;
+		steady |= c->now_ns - p->reachable_ns >= COPIER_MS(STEADY_MS) ? p->bit : 0;
+	}
+	if (reachable == c->reachable && steady == c->steady)
+		return;
+	c->reachable = reachable;
+	c->steady = steady;
+	c->needs_plan = true;
+	copier_want_review(c);
+}
+
+void copier_peers_plan(struct lb_copier *c)
+{
+	peers_find_reachable(c);
+	if (!c->has_caught_up && c->serves && peers_have_answered(c))
+		c->has_caught_up = c->needs_plan = true;
+	if (c->needs_plan)
+		peers_choose_heir(c);
+}

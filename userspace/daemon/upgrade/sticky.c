@@ -1,0 +1,95 @@
+/* SPDX-License-Identifier: MIT */
+/* See sticky.h. Both daemons run on one host, so the times in the records hold for both. */
+#include "daemon/upgrade/sticky.h"
+
+#include <string.h>
+#include <sys/mman.h>
+
+#include "base/cleanup.h"
+#include "base/log.h"
+#include "daemon/upgrade/wire.h"
+#include "rule/sticky.h"
+#include "service/internal.h"
+#include "worker.h"
+
+_Static_assert(sizeof(struct lb_sticky_record) == 40, "other versions read it");
+
+static void takeover_sticky_freeze_worker(struct lb_worker *w, uint32_t index, void *arg)
+{
+	lb_worker_freeze_sticky(w, *(const bool *)arg);
+}
+
+void lb_takeover_sticky_freeze(struct lb_service *s, bool on)
+{
+	for (size_t i = 0; i < s->rules_count; i++) {
+		if (!s->rules[i].sticky)
+			continue;
+		lb_workers_do(s->workers, s->workers_count, takeover_sticky_freeze_worker, &on);
+		return;
+	}
+}
+
+/* A rule may be named like another rule's SNI route, so routes begin with a control character. */
+static struct lb_takeover_rule takeover_sticky_name_of(const struct lb_rule *rule)
+{
+	struct lb_takeover_rule name = {{0}};
+
+	(void)snprintf(name.name, sizeof(name.name), "%s%s", rule->of ? "\t" : "",
+		       rule->config->name);
+	return name;
+}
+
+static int takeover_sticky_send_rule(const struct lb_rule *rule, int to)
+{
+	const struct lb_takeover_rule name = takeover_sticky_name_of(rule);
+	LB_AUTO_FREE struct lb_sticky_record *all = NULL;
+	LB_AUTO_CLOSE int fd = -1;
+	size_t count = 0;
+	int err = lb_sticky_save(rule->sticky, lb_clock_ms(), &all, &count);
+
+	if (err || !count)
+		return err;
+	fd = lb_takeover_seal("l4lb-sticky", all, count * sizeof(*all));
+	if (fd < 0)
+		return fd;
+	return lb_takeover_send(to, LB_TAKEOVER_STICKY, &name, sizeof(name), &fd, 1);
+}
+
+int lb_takeover_sticky_send(struct lb_service *s, int fd)
+{
+	int err = 0;
+
+	for (size_t i = 0; i < s->rules_count && !err; i++)
+		if (s->rules[i].config && s->rules[i].sticky && !lb_service_is_gone(s, i))
+			err = takeover_sticky_send_rule(&s->rules[i], fd);
+	return err;
+}
+
+static void takeover_sticky_take_rule(const struct lb_rule *rule, int fd)
+{
+	size_t size;
+	struct lb_sticky_record *all =
+		lb_takeover_map(fd, LB_STICKY_CLIENTS_MAX * sizeof(*all), &size);
+
+	if (!all) {
+		lb_warn("takeover: rule %s: cannot read its sticky clients", rule->config->name);
+		return;
+	}
+	/* An adopted flow may have brought a client already, with a backend that it has left. */
+	if (lb_sticky_restore(rule->sticky, all, size / sizeof(*all), rule->pool, true))
+		lb_warn("takeover: rule %s: no memory for its sticky clients", rule->config->name);
+	munmap(all, size);
+}
+
+void lb_takeover_sticky_take(struct lb_service *s, const struct lb_takeover_message *m)
+{
+	for (size_t i = 0; i < s->rules_count; i++) {
+		struct lb_takeover_rule name;
+
+		if (!s->rules[i].config || !s->rules[i].sticky)
+			continue;
+		name = takeover_sticky_name_of(&s->rules[i]);
+		if (!memcmp(&name, m->body, sizeof(name)))
+			takeover_sticky_take_rule(&s->rules[i], m->fds[0]);
+	}
+}
