@@ -541,7 +541,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 		lb_err("bandwidth_limit: %s", strerror(-err));
 		return err;
 	}
-	err = lb_service_open_log(s) ?: start_build_workers(start) ?: lb_parts_join(s);
+	err = lb_service_open_log(s) ?: start_build_workers(start) ?: lb_parts_workers_ready(s);
 	if (!err)
 		err = start_listen(start, listen_fds);
 	/* During a takeover the workers begin to accept in start_commit(). */
@@ -557,7 +557,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	if (!err)
 		err = lb_tls_secrets_read(s->secrets, lb_cluster_key_file(s->cluster));
 	if (!err)
-		err = lb_parts_meet(s) ?: lb_leave_open(s);
+		err = lb_parts_cluster_ready(s) ?: lb_leave_open(s);
 	if (err)
 		return err;
 	start_tidy_hook(s);

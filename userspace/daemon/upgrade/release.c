@@ -74,7 +74,7 @@ void lb_release_to_kernel(struct lb_service *s)
 	s->left_ms = lb_clock_ms();
 	lb_takeover_udp_pause(s, true);
 	lb_takeover_udp_leave(s, true);
-	lb_parts_leave(s);
+	lb_parts_hand_over(s);
 }
 
 static bool release_lingers(const struct lb_service *s)
@@ -118,6 +118,6 @@ void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_ta
 	} else {
 		lb_instance_leave(s->instance);
 	}
-	lb_parts_leave(s);
+	lb_parts_hand_over(s);
 	lb_health_ports_close(s);
 }

@@ -514,7 +514,7 @@ static void admission_part_halt(struct lb_service *s)
 		lb_thread_stop(&s->admission->thread);
 }
 
-static void admission_part_leave(struct lb_service *s)
+static void admission_part_hand_over(struct lb_service *s)
 {
 	admission_part_halt(s);
 	lb_admit_leave_links(lb_service_admit(s));
@@ -532,7 +532,7 @@ const struct lb_part lb_part_admission = {
 	.start = admission_part_start,
 	.reloaded = admission_part_reloaded,
 	.reclaim = admission_part_reclaim,
-	.leave = admission_part_leave,
+	.hand_over = admission_part_hand_over,
 	.halt = admission_part_halt,
 	.close = admission_part_close,
 };

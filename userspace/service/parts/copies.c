@@ -32,7 +32,7 @@ static void copies_part_inherited(void *service)
 	lb_drains_resume(lb_backends_drains(s->backends));
 }
 
-static int copies_part_meet(struct lb_service *s)
+static int copies_part_cluster_ready(struct lb_service *s)
 {
 	int err;
 
@@ -80,7 +80,7 @@ static void copies_part_reloaded(struct lb_service *s)
 }
 
 /* Without a successor, the flows are left to the kernel, and the cluster's thread still runs. */
-static void copies_part_leave(struct lb_service *s)
+static void copies_part_hand_over(struct lb_service *s)
 {
 	if (lb_service_successor(s))
 		lb_copies_leave(s->copies);
@@ -99,10 +99,10 @@ static void copies_part_close(struct lb_service *s)
 }
 
 const struct lb_part lb_part_copies = {
-	.meet = copies_part_meet,
+	.cluster_ready = copies_part_cluster_ready,
 	.serve = copies_part_serve,
 	.reloaded = copies_part_reloaded,
-	.leave = copies_part_leave,
+	.hand_over = copies_part_hand_over,
 	.halt = copies_part_halt,
 	.close = copies_part_close,
 };

@@ -113,7 +113,7 @@ static void floating_on_change(void *arg, const struct lb_change *c)
 	}
 }
 
-static void floating_follow(struct lb_service *s)
+static void floating_host_changed(struct lb_service *s)
 {
 	bool moved = false;
 
@@ -175,7 +175,7 @@ static void floating_close(struct lb_service *s)
 
 const struct lb_part lb_part_floating = {
 	.open = floating_open,
-	.follow = floating_follow,
+	.host_changed = floating_host_changed,
 	.reloaded = floating_reloaded,
 	.close = floating_close,
 };

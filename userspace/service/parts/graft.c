@@ -109,7 +109,7 @@ static int graft_part_open(struct lb_service *s, struct lb_opening *o)
 	return 0;
 }
 
-static void graft_part_follow(struct lb_service *s)
+static void graft_part_host_changed(struct lb_service *s)
 {
 	if (s->grafts && !s->released)
 		s->grafts->last_changes = lb_graft_table_follow(s->graft_table);
@@ -172,7 +172,7 @@ static void graft_part_serve(struct lb_service *s)
 	lb_thread_resume(&s->host);
 }
 
-static void graft_part_leave(struct lb_service *s)
+static void graft_part_hand_over(struct lb_service *s)
 {
 	if (!s->grafts)
 		return;
@@ -194,9 +194,9 @@ static void graft_part_close(struct lb_service *s)
 const struct lb_part lb_part_graft = {
 	.open = graft_part_open,
 	.serve = graft_part_serve,
-	.follow = graft_part_follow,
+	.host_changed = graft_part_host_changed,
 	.release = graft_part_release,
 	.reclaim = graft_part_reclaim,
-	.leave = graft_part_leave,
+	.hand_over = graft_part_hand_over,
 	.close = graft_part_close,
 };

@@ -155,7 +155,7 @@ static void keepers_init(struct lb_keepers *k, struct lb_service *s)
 	lb_timer_start(k->loop, &k->send, 0);
 }
 
-static int keepers_meet(struct lb_service *s)
+static int keepers_cluster_ready(struct lb_service *s)
 {
 	struct lb_keepers *k;
 	char detail[256];
@@ -182,7 +182,7 @@ static int keepers_meet(struct lb_service *s)
 	return 0;
 }
 
-static void keepers_leave(struct lb_service *s)
+static void keepers_hand_over(struct lb_service *s)
 {
 	if (s->keepers)
 		__atomic_store_n(&s->keepers->sessions.unattended, true, __ATOMIC_RELAXED);
@@ -201,9 +201,9 @@ static void keepers_close(struct lb_service *s)
 }
 
 const struct lb_part lb_part_keepers = {
-	.meet = keepers_meet,
+	.cluster_ready = keepers_cluster_ready,
 	.serve = keepers_follow_rules,
 	.reloaded = keepers_follow_rules,
-	.leave = keepers_leave,
+	.hand_over = keepers_hand_over,
 	.close = keepers_close,
 };

@@ -34,10 +34,10 @@ _Static_assert(sizeof(serving) == sizeof(opening), "each part is in both arrays"
 	})
 #define CALL(part, verb, s) ((part)->verb ? (part)->verb(s) : (void)0)
 
-static void parts_follow(struct lb_host_watch *w)
+static void parts_host_changed(struct lb_host_watch *w)
 {
 	for (size_t i = 0; i < PARTS; i++)
-		CALL(opening[i], follow, lb_container_of(w, struct lb_service, watch));
+		CALL(opening[i], host_changed, lb_container_of(w, struct lb_service, watch));
 }
 
 static int parts_check_thread(int err)
@@ -52,7 +52,7 @@ int lb_parts_open(struct lb_service *s, struct lb_opening *o)
 	int err = lb_loop_new(&s->host.loop);
 
 	s->watch.loop = s->host.loop;
-	s->watch.follow = parts_follow;
+	s->watch.follow = parts_host_changed;
 	err = parts_check_thread(err) ?: TRY_EACH(open, s, o);
 	/* The flow table must not take our own filters for a change. */
 	if (!err && s->grafts)
@@ -60,14 +60,14 @@ int lb_parts_open(struct lb_service *s, struct lb_opening *o)
 	return err;
 }
 
-int lb_parts_join(struct lb_service *s)
+int lb_parts_workers_ready(struct lb_service *s)
 {
-	return TRY_EACH(join, s);
+	return TRY_EACH(workers_ready, s);
 }
 
-int lb_parts_meet(struct lb_service *s)
+int lb_parts_cluster_ready(struct lb_service *s)
 {
-	return TRY_EACH(meet, s);
+	return TRY_EACH(cluster_ready, s);
 }
 
 int lb_parts_start(struct lb_service *s)
@@ -106,10 +106,10 @@ void lb_parts_reclaim(struct lb_service *s)
 		CALL(serving[i], reclaim, s);
 }
 
-void lb_parts_leave(struct lb_service *s)
+void lb_parts_hand_over(struct lb_service *s)
 {
 	for (size_t i = PARTS; i--;)
-		CALL(serving[i], leave, s);
+		CALL(serving[i], hand_over, s);
 }
 
 void lb_parts_halt(struct lb_service *s)

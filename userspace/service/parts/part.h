@@ -3,9 +3,10 @@
  * The parts of a service: mechanisms with programs in the kernel and a life of their own. A new
  * part fills in a struct lb_part, and gets its turn in the two arrays of part.c.
  *
- *   start     open, join, meet, (capabilities are dropped), start, (workers run), serve
+ *   start     open, workers_ready, cluster_ready, (capabilities are dropped), start,
+ *             (workers run), serve
  *   reload    prepare, (the rules change), reloaded
- *   takeover  release, then leave; after a failure reclaim and serve
+ *   takeover  release, then hand_over; after a failure reclaim and serve
  *   stop      halt, (workers end), close
  */
 #ifndef LB_SERVICE_PARTS_PART_H
@@ -26,21 +27,21 @@ struct lb_opening {
 
 /*
  * Any member may be NULL. Those with a result return 0, or -errno after a message. The main thread
- * calls them. A part pauses the thread `host` to change what its follow() uses.
+ * calls them. A part pauses the thread `host` to change what its host_changed() uses.
  */
 struct lb_part {
 	int (*open)(struct lb_service *s, struct lb_opening *o);
-	int (*join)(struct lb_service *s); /* the workers exist */
-	int (*meet)(struct lb_service *s); /* the cluster is open, if there is one */
+	int (*workers_ready)(struct lb_service *s); /* the workers exist */
+	int (*cluster_ready)(struct lb_service *s); /* the cluster is open, if there is one */
 	int (*start)(struct lb_service *s);
 	void (*serve)(struct lb_service *s); /* no other daemon serves */
 	/* After changes of the host, and each second. In the thread `host`, or while that waits. */
-	void (*follow)(struct lb_service *s);
+	void (*host_changed)(struct lb_service *s);
 	int (*prepare)(struct lb_service *s, const struct lb_config *fresh);
 	void (*reloaded)(struct lb_service *s);
 	void (*release)(struct lb_service *s); /* what only one daemon may hold */
 	void (*reclaim)(struct lb_service *s);
-	void (*leave)(struct lb_service *s);
+	void (*hand_over)(struct lb_service *s);
 	/* These two also follow a start that has failed at any point. halt may come twice. */
 	void (*halt)(struct lb_service *s);
 	void (*close)(struct lb_service *s);
@@ -53,15 +54,15 @@ extern const struct lb_part lb_part_admission, lb_part_bans, lb_part_graft, lb_p
 
 /* Each calls its verb of all parts, up to the first failure. */
 int lb_parts_open(struct lb_service *s, struct lb_opening *o);
-int lb_parts_join(struct lb_service *s);
-int lb_parts_meet(struct lb_service *s);
+int lb_parts_workers_ready(struct lb_service *s);
+int lb_parts_cluster_ready(struct lb_service *s);
 int lb_parts_start(struct lb_service *s);
 void lb_parts_serve(struct lb_service *s);
 int lb_parts_prepare(struct lb_service *s, const struct lb_config *fresh);
 void lb_parts_reloaded(struct lb_service *s);
 void lb_parts_release(struct lb_service *s);
 void lb_parts_reclaim(struct lb_service *s);
-void lb_parts_leave(struct lb_service *s);
+void lb_parts_hand_over(struct lb_service *s);
 void lb_parts_halt(struct lb_service *s);
 void lb_parts_close(struct lb_service *s);
 

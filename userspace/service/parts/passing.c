@@ -107,7 +107,7 @@ static int passing_part_open(struct lb_service *s, struct lb_opening *o)
 	return 0;
 }
 
-static int passing_part_meet(struct lb_service *s)
+static int passing_part_cluster_ready(struct lb_service *s)
 {
 	if (s->passing)
 		lb_passing_meet(s->passing, lb_cluster_gossip(s->cluster),
@@ -122,7 +122,7 @@ static void passing_part_serve(struct lb_service *s)
 		(void)lb_passing_program_unload(s->name, false);
 }
 
-static void passing_part_follow(struct lb_service *s)
+static void passing_part_host_changed(struct lb_service *s)
 {
 	if (s->passing && !s->released)
 		lb_passing_follow(s->passing);
@@ -193,9 +193,9 @@ static void passing_part_close(struct lb_service *s)
 
 const struct lb_part lb_part_passing = {
 	.open = passing_part_open,
-	.meet = passing_part_meet,
+	.cluster_ready = passing_part_cluster_ready,
 	.serve = passing_part_serve,
-	.follow = passing_part_follow,
+	.host_changed = passing_part_host_changed,
 	.prepare = passing_part_prepare,
 	.reloaded = passing_part_reloaded,
 	.reclaim = passing_part_reclaim,

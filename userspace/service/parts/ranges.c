@@ -154,6 +154,6 @@ static void ranges_close(struct lb_service *s)
 }
 
 const struct lb_part lb_part_ranges = {
-	.leave = ranges_close,
+	.hand_over = ranges_close,
 	.close = ranges_close,
 };

@@ -218,7 +218,7 @@ static int setup_new(struct lb_service *s)
 	return lb_host_watch_add(&u->reader);
 }
 
-static int setup_meet(struct lb_service *s)
+static int setup_cluster_ready(struct lb_service *s)
 {
 	int err;
 
@@ -234,7 +234,7 @@ static int setup_meet(struct lb_service *s)
 	return 0;
 }
 
-static void setup_follow(struct lb_service *s)
+static void setup_host_changed(struct lb_service *s)
 {
 	if (s->setup && s->setup->due)
 		setup_look(s, 1);
@@ -270,8 +270,8 @@ static void setup_close(struct lb_service *s)
 }
 
 const struct lb_part lb_part_setup = {
-	.meet = setup_meet,
-	.follow = setup_follow,
+	.cluster_ready = setup_cluster_ready,
+	.host_changed = setup_host_changed,
 	.reloaded = setup_reloaded,
 	.close = setup_close,
 };

@@ -96,7 +96,7 @@ static int steering_open(struct lb_service *s, struct lb_opening *o)
 	return steering_prepare(s, s->config);
 }
 
-static void steering_follow(struct lb_service *s)
+static void steering_host_changed(struct lb_service *s)
 {
 	lb_steer_follow(s->steer);
 }
@@ -118,7 +118,7 @@ static void steering_close(struct lb_service *s)
 
 const struct lb_part lb_part_steering = {
 	.open = steering_open,
-	.follow = steering_follow,
+	.host_changed = steering_host_changed,
 	.prepare = steering_prepare,
 	.reclaim = steering_reclaim,
 	.close = steering_close,

@@ -85,7 +85,7 @@ static void udp_add_stores(struct lb_service *s, struct lb_udp *udp, uint32_t fi
 }
 
 /* Gives the table, if there is one, to the last workers. */
-static int udp_part_join(struct lb_service *s)
+static int udp_part_workers_ready(struct lb_service *s)
 {
 	struct lb_flow_env *env = s->envs[lb_service_udp_worker(s)];
 	struct lb_udp_opts opts = {
@@ -160,7 +160,7 @@ static void udp_run_in_worker(void *arg)
 {
 	struct adding *a = arg;
 
-	a->err = udp_part_join(a->s);
+	a->err = udp_part_workers_ready(a->s);
 }
 
 int lb_service_add_udp(struct lb_service *s, const struct lb_config *config)
@@ -228,7 +228,7 @@ static void udp_part_close(struct lb_service *s)
 
 const struct lb_part lb_part_udp = {
 	.open = udp_part_open,
-	.join = udp_part_join,
+	.workers_ready = udp_part_workers_ready,
 	.start = udp_part_start,
 	.halt = udp_part_halt,
 	.close = udp_part_close,

@@ -17,7 +17,7 @@ static void xdp_explain_no_table(const struct lb_service *s)
 }
 
 /* Loads or unloads, as the configuration says. Where XDP cannot be used, the log says why. */
-static int xdp_part_join(struct lb_service *s)
+static int xdp_part_workers_ready(struct lb_service *s)
 {
 	if (s->config->graft.hook != LB_GRAFT_HOOK_XDP)
 		lb_xdp_unload(s->xdp);
@@ -37,11 +37,11 @@ static void xdp_part_serve(struct lb_service *s)
 
 static void xdp_part_reloaded(struct lb_service *s)
 {
-	(void)xdp_part_join(s);
+	(void)xdp_part_workers_ready(s);
 	lb_xdp_start(s->xdp);
 }
 
-static void xdp_part_leave(struct lb_service *s)
+static void xdp_part_hand_over(struct lb_service *s)
 {
 	lb_xdp_leave(s->xdp);
 }
@@ -57,10 +57,10 @@ static void xdp_part_close(struct lb_service *s)
 }
 
 const struct lb_part lb_part_xdp = {
-	.join = xdp_part_join,
+	.workers_ready = xdp_part_workers_ready,
 	.serve = xdp_part_serve,
 	.reloaded = xdp_part_reloaded,
-	.leave = xdp_part_leave,
+	.hand_over = xdp_part_hand_over,
 	.halt = xdp_part_halt,
 	.close = xdp_part_close,
 };
