@@ -2,16 +2,16 @@
 /*
  * Input: steps, each a byte that says what happens, a length, and so many bytes. These are a peer's
  * batch of messages or its raw datagram. In between, the source comes and goes, time passes, and
- * the stores put and end flows. Whatever the peer says, the copier sends only valid batches, counts
- * no more flows than records, and has no record left when the peer and the flows have gone.
+ * the stores put and end flows. Whatever the peer says, the replicator sends only valid batches,
+ * counts no more flows than records, and has no record left when the peer and the flows have gone.
  */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include "cluster/copies/copier.h"
 #include "cluster/copies/link.h"
+#include "cluster/copies/replicator.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
@@ -26,13 +26,13 @@ enum step { BATCH, DATAGRAM, ADDRESS, TIME, PUT, END, RESULT, RESTART, STEPS };
 static const lb_mapped_ip source = {0x01010101, 0x01010101, 0x01010101, 0x01010101};
 
 static struct world {
-	struct lb_copier *copier;
+	struct lb_replicator *replicator;
 	struct lb_copy_link link; /* the peer's */
 	int64_t now_ns;
 	bool has_address, is_visiting;
 	int result;
 	size_t jobs_count;
-	uint64_t jobs[LB_COPIER_JOBS_MAX];
+	uint64_t jobs[LB_REPLICATOR_JOBS_MAX];
 } w;
 static struct lb_copies_report report;
 
@@ -72,7 +72,7 @@ static void use_copy(void *arg, const struct lb_copy *copy)
 static bool begin_job(void *arg, enum lb_copy_job job, const struct lb_copy *copy)
 {
 	use_copy(arg, copy);
-	demand(w.jobs_count < LB_COPIER_JOBS_MAX && takes(arg, copy->kind));
+	demand(w.jobs_count < LB_REPLICATOR_JOBS_MAX && takes(arg, copy->kind));
 	w.jobs[w.jobs_count++] = copy->id;
 	return true;
 }
@@ -110,9 +110,9 @@ static void run(void)
 	uint8_t datagram[LB_COPY_DATAGRAM_BYTES];
 
 	for (size_t len; (len = lb_copy_link_send(&w.link, w.now_ns, datagram));)
-		lb_copier_receive(w.copier, w.now_ns, PEER, datagram, len);
-	lb_copier_run(w.copier, w.now_ns);
-	lb_copier_report(w.copier, &report);
+		lb_replicator_receive(w.replicator, w.now_ns, PEER, datagram, len);
+	lb_replicator_run(w.replicator, w.now_ns);
+	lb_replicator_report(w.replicator, &report);
 	demand(report.acknowledged <= report.flows && report.waiting <= report.flows);
 	demand(report.flows <= report.records && report.kept <= report.records);
 }
@@ -120,9 +120,9 @@ static void run(void)
 static void answer(void)
 {
 	while (w.jobs_count)
-		lb_copier_done(w.copier, w.now_ns, w.jobs[--w.jobs_count], w.result);
+		lb_replicator_done(w.replicator, w.now_ns, w.jobs[--w.jobs_count], w.result);
 	if (w.is_visiting)
-		lb_copier_visited(w.copier);
+		lb_replicator_visited(w.replicator);
 	w.is_visiting = false;
 }
 
@@ -155,20 +155,20 @@ static void step(uint8_t what, const uint8_t *bytes, size_t len)
 		say(bytes, len);
 		break;
 	case DATAGRAM:
-		lb_copier_receive(w.copier, w.now_ns, PEER, bytes, len);
+		lb_replicator_receive(w.replicator, w.now_ns, PEER, bytes, len);
 		break;
 	case ADDRESS:
 		w.has_address = !w.has_address;
-		lb_copier_addresses_changed(w.copier);
+		lb_replicator_addresses_changed(w.replicator);
 		break;
 	case TIME:
 		w.now_ns += (int64_t)n * n * 20 * MS;
 		break;
 	case PUT:
-		lb_copier_put(w.copier, w.now_ns, &copy);
+		lb_replicator_put(w.replicator, w.now_ns, &copy);
 		break;
 	case END:
-		lb_copier_end(w.copier, w.now_ns, copy.id, n & 4);
+		lb_replicator_end(w.replicator, w.now_ns, copy.id, n & 4);
 		break;
 	case RESULT:
 		w.result = results[n % 4];
@@ -182,28 +182,28 @@ static void step(uint8_t what, const uint8_t *bytes, size_t len)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-	static const struct lb_copier_ops ops = {
+	static const struct lb_replicator_ops ops = {
 		sent,    has_address, takes,    begin_job, begin_visit, source_changed, hold,
 		nothing, nothing,     use_copy, nothing,   source_lost, reserve};
-	const struct lb_copier_params params = {.id = 1, .seed = 1, .room = ROOM, .ops = &ops};
+	const struct lb_replicator_params params = {.id = 1, .seed = 1, .room = ROOM, .ops = &ops};
 
 	w = (struct world){.now_ns = MS};
-	demand(!lb_copier_new(&w.copier, &params, w.now_ns));
-	lb_copier_configure(w.copier, "peer", &source, 1);
-	lb_copier_serve(w.copier, w.now_ns);
-	lb_copier_member(w.copier, w.now_ns, PEER, "peer", LB_MEMBER_ALIVE);
+	demand(!lb_replicator_new(&w.replicator, &params, w.now_ns));
+	lb_replicator_configure(w.replicator, "peer", &source, 1);
+	lb_replicator_serve(w.replicator, w.now_ns);
+	lb_replicator_member(w.replicator, w.now_ns, PEER, "peer", LB_MEMBER_ALIVE);
 	meet(0);
 	for (; size >= 2 && size - 2 >= data[1]; size -= 2u + data[1], data += 2u + data[1])
 		step(data[0], data + 2, data[1]);
 
-	lb_copier_member_forgotten(w.copier, PEER);
+	lb_replicator_member_forgotten(w.replicator, PEER);
 	w.result = 0;
-	for (int i = 0; i < 6; i++, w.now_ns += LB_COPIER_STALE_MS * MS) {
+	for (int i = 0; i < 6; i++, w.now_ns += LB_REPLICATOR_STALE_MS * MS) {
 		run();
 		answer();
 	}
 	demand(!report.records && !report.sticky && !report.peers_count);
-	lb_copier_free(&w.copier);
+	lb_replicator_free(&w.replicator);
 	lb_copy_link_fini(&w.link);
 	return 0;
 }

@@ -55,7 +55,7 @@ def finish(site, flows):
 
 
 def fail_upgrade(node):
-    """The new daemon has the flows and its copier already, and then finds a port in use."""
+    """The new daemon has the flows and its replicator already, and then finds a port in use."""
     d = node.daemon
     with node.call(None, socket.create_server, ("127.0.0.1", 0)) as taken:
         d.configure({**node.config, "admin": {"metrics": f"127.0.0.1:{taken.getsockname()[1]}"}})

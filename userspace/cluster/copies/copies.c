@@ -53,7 +53,7 @@ struct lb_copies {
 	uint32_t leaving_calls;
 
 	/* These belong to the cluster's thread. */
-	struct lb_copier *copier;
+	struct lb_replicator *replicator;
 	struct lb_gossip_listener listener;
 	struct lb_timer run, tick;
 	struct plan *plan;
@@ -96,7 +96,10 @@ static void copies_copy_report(struct lb_copies_report *to, const struct lb_copi
 		       from->sources_count * sizeof(from->sources[0]));
 }
 
-/* --- what the copier asks for ----------------------------------------------------------------- */
+/*
+ * --- what the replicator asks for
+ * -----------------------------------------------------------------
+ */
 
 #define CALL_KEEPERS(c, fn, ...)                                                              \
 	for (struct lb_copy_keeper **k = (c)->keepers; k < (c)->keepers + LB_COPY_KINDS; k++) \
@@ -198,7 +201,7 @@ static uint32_t copies_reserve(void *arg, uint32_t old, const struct lb_copy *co
 	return lb_udp_reserve(old, copy);
 }
 
-static const struct lb_copier_ops copies_ops = {
+static const struct lb_replicator_ops copies_ops = {
 	.send = copies_send,
 	.has_address = copies_has_address,
 	.takes = copies_takes,
@@ -226,8 +229,8 @@ static void copies_apply_plan(struct lb_copies *c)
 	copies_free_plan(&c->plan);
 	c->plan = plan;
 	c->has_new_addresses = true;
-	left_out = lb_copier_configure(c->copier, *plan->heir ? plan->heir : NULL,
-				       plan->sources.all, plan->sources.count);
+	left_out = lb_replicator_configure(c->replicator, *plan->heir ? plan->heir : NULL,
+					   plan->sources.all, plan->sources.count);
 	if (left_out && *plan->heir)
 		lb_warn("copies: the nodes have more than %u source addresses together, so the "
 			"flows of %zu of them have no copies",
@@ -240,7 +243,7 @@ static void copies_read_addresses(struct lb_copies *c)
 	if (lb_ip_list_of_host(&c->host))
 		__atomic_fetch_or(&c->requests, REQUEST_ADDRESSES, __ATOMIC_SEQ_CST);
 	else
-		lb_copier_addresses_changed(c->copier);
+		lb_replicator_addresses_changed(c->replicator);
 }
 
 static void copies_follow_requests(struct lb_copies *c)
@@ -252,13 +255,14 @@ static void copies_follow_requests(struct lb_copies *c)
 	if (requests & REQUEST_ADDRESSES)
 		copies_read_addresses(c);
 	if (requests & REQUEST_SERVE)
-		lb_copier_serve(c->copier, copies_now_ns());
+		lb_replicator_serve(c->replicator, copies_now_ns());
 	if (requests & REQUEST_LEAVING) {
 		c->leaving_seen = __atomic_load_n(&c->leaving_calls, __ATOMIC_SEQ_CST);
-		lb_copier_set_leaving(c->copier, __atomic_load_n(&c->is_leaving, __ATOMIC_SEQ_CST));
+		lb_replicator_set_leaving(c->replicator,
+					  __atomic_load_n(&c->is_leaving, __ATOMIC_SEQ_CST));
 	}
 	if (requests & REQUEST_HALT)
-		lb_copier_halt(c->copier);
+		lb_replicator_halt(c->replicator);
 	if (requests & REQUEST_FINISH)
 		c->is_finishing = true;
 }
@@ -270,17 +274,17 @@ static void copies_handle_event(struct lb_copies *c, struct lb_copy_event *e, in
 	switch (e->type) {
 	case LB_COPY_EVENT_PUT:
 		lb_copy_unpack(&copy, e->copy);
-		lb_copier_put(c->copier, now_ns, &copy);
+		lb_replicator_put(c->replicator, now_ns, &copy);
 		break;
 	case LB_COPY_EVENT_END:
-		lb_copier_end(c->copier, now_ns, e->id, e->by_peers);
+		lb_replicator_end(c->replicator, now_ns, e->id, e->by_peers);
 		break;
 	case LB_COPY_EVENT_JOB:
-		lb_copier_done(c->copier, now_ns, e->id, e->result);
+		lb_replicator_done(c->replicator, now_ns, e->id, e->result);
 		break;
 	case LB_COPY_EVENT_VISITED:
 		lb_copy_work_visited(&c->work, LB_TAKE_PTR(e));
-		lb_copier_visited(c->copier);
+		lb_replicator_visited(c->replicator);
 		break;
 	}
 	free(e);
@@ -300,7 +304,7 @@ static unsigned int copies_read_inbox(struct lb_copies *c)
 
 static void copies_publish(struct lb_copies *c)
 {
-	lb_copier_report(c->copier, &c->fresh);
+	lb_replicator_report(c->replicator, &c->fresh);
 	__atomic_store_n(&c->inbox.sticky, (uint32_t)c->fresh.sticky, __ATOMIC_RELAXED);
 	if (c->has_new_addresses)
 		lb_copy_inbox_want(&c->inbox, c->plan->shared.all, c->plan->shared.count,
@@ -330,12 +334,12 @@ static void copies_run(struct lb_timer *t)
 	copies_follow_requests(c);
 	events = copies_read_inbox(c);
 	now_ns = copies_now_ns();
-	due_ns = lb_copier_run(c->copier, now_ns);
+	due_ns = lb_replicator_run(c->replicator, now_ns);
 	copies_publish(c);
 	if (c->owes_visit)
 		lb_copy_work_visit(&c->work);
 	c->owes_visit = false;
-	if (c->is_finishing && !events && lb_copier_is_quiet(c->copier))
+	if (c->is_finishing && !events && lb_replicator_is_quiet(c->replicator))
 		lb_complete(&c->finished);
 	if (events == EVENTS_PER_RUN)
 		wait_ms = 0;
@@ -358,14 +362,14 @@ static void copies_receive(struct lb_gossip_listener *l, uint64_t id, const uint
 {
 	struct lb_copies *c = lb_container_of(l, struct lb_copies, listener);
 
-	lb_copier_receive(c->copier, copies_now_ns(), id, bytes, len);
+	lb_replicator_receive(c->replicator, copies_now_ns(), id, bytes, len);
 	copies_wake(&c->inbox);
 }
 
 static void copies_note_member(void *arg, const struct lb_member_view *m)
 {
-	lb_copier_member(((struct lb_copies *)arg)->copier, copies_now_ns(), m->id, m->name,
-			 m->state);
+	lb_replicator_member(((struct lb_copies *)arg)->replicator, copies_now_ns(), m->id, m->name,
+			     m->state);
 }
 
 static void copies_member_changed(struct lb_gossip_listener *l, const struct lb_member_view *m,
@@ -374,7 +378,7 @@ static void copies_member_changed(struct lb_gossip_listener *l, const struct lb_
 	struct lb_copies *c = lb_container_of(l, struct lb_copies, listener);
 
 	if (event == LB_MEMBER_FORGOTTEN)
-		lb_copier_member_forgotten(c->copier, m->id);
+		lb_replicator_member_forgotten(c->replicator, m->id);
 	else
 		copies_note_member(c, m);
 	copies_wake(&c->inbox);
@@ -488,9 +492,9 @@ int lb_copies_configure(struct lb_copies *c, const struct lb_config *config)
 	return 0;
 }
 
-static int copies_open_copier(struct lb_copies *c, const struct lb_copies_opts *opts)
+static int copies_open_replicator(struct lb_copies *c, const struct lb_copies_opts *opts)
 {
-	struct lb_copier_params params = {
+	struct lb_replicator_params params = {
 		.id = opts->id,
 		.nodes_min = opts->nodes_min,
 		.room = opts->config->graft.max_flows + opts->config->udp.max_flows,
@@ -503,7 +507,7 @@ static int copies_open_copier(struct lb_copies *c, const struct lb_copies_opts *
 	if (getrandom(&params.seed, sizeof(params.seed), 0) != sizeof(params.seed))
 		return -errno;
 	params.seed |= 1;
-	return lb_copier_new(&c->copier, &params, copies_now_ns());
+	return lb_replicator_new(&c->replicator, &params, copies_now_ns());
 }
 
 int lb_copies_open(struct lb_copies **ret, const struct lb_copies_opts *opts)
@@ -524,7 +528,7 @@ int lb_copies_open(struct lb_copies **ret, const struct lb_copies_opts *opts)
 	lb_copy_inbox_init(&c->inbox, opts->loop, copies_wake);
 	err = lb_copy_work_init(&c->work, opts->stores, &c->inbox);
 	err = err ?: lb_host_watch_add(&c->reader) ?: lb_ip_list_of_host(&c->host);
-	err = err ?: copies_open_copier(c, opts) ?: lb_copies_configure(c, opts->config);
+	err = err ?: copies_open_replicator(c, opts) ?: lb_copies_configure(c, opts->config);
 	if (err)
 		return err;
 	lb_gossip_listen(opts->gossip, LB_WIRE_COPIES, &c->listener);
@@ -581,7 +585,7 @@ void lb_copies_close(struct lb_copies **pc)
 	if (!c)
 		return;
 	lb_host_watch_remove(&c->reader);
-	lb_copier_free(&c->copier);
+	lb_replicator_free(&c->replicator);
 	lb_copy_work_fini(&c->work);
 	lb_copy_queue_fini(&c->inbox.queue);
 	copies_free_plan(&c->plan);

@@ -4,7 +4,7 @@
  * another node when it fails. Whoever holds such an address owns its flows. So a node sends copies
  * of its flows (flow/copy.h) to its heir, which inherits them when it gets the address.
  *
- * copier.h decides all that. This file connects it with the cluster's channel, the host's
+ * replicator.h decides all that. This file connects it with the cluster's channel, the host's
  * addresses, the stores of the workers and passing. It runs in the cluster's thread.
  */
 #ifndef LB_COPIES_COPIES_H

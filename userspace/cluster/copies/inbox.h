@@ -8,8 +8,8 @@
 #define LB_COPIES_INBOX_H
 
 #include "base/addr.h"
-#include "cluster/copies/copier.h"
 #include "cluster/copies/packed.h"
+#include "cluster/copies/replicator.h"
 #include "loop/loop.h"
 
 /* Beyond so many events put() refuses flows, and beyond so much news of sticky clients these. */

@@ -6,7 +6,7 @@
 
 #include "base/log.h"
 #include "base/plural.h"
-#include "cluster/copies/copier.h"
+#include "cluster/copies/replicator.h"
 
 /* The heir may be upgraded or restarted within this time, without a line. */
 #define HEIR_MS    3000u
@@ -115,7 +115,7 @@ static void log_trouble(struct lb_copies_log *log, const struct lb_copies_totals
 	if (expired)
 		lb_warn("copies: dropped the copies of %s: their node has not had them for %u s, "
 			"and no other node has taken their source",
-			LB_COUNTED(expired, "flow"), LB_COPIER_STRANDED_MS / 1000);
+			LB_COUNTED(expired, "flow"), LB_REPLICATOR_STRANDED_MS / 1000);
 	if (refused)
 		lb_warn("copies: no room for the copies of %s: this node needs rules of the same "
 			"kind as its peers, and as much graft.max_flows and udp.max_flows",

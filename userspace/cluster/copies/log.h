@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Logs what has changed from one report of the copier to the next. One thread at a time. */
+/* Logs what has changed from one report of the replicator to the next. One thread at a time. */
 #ifndef LB_COPIES_LOG_H
 #define LB_COPIES_LOG_H
 

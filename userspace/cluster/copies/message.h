@@ -58,7 +58,7 @@ struct lb_copy_message {
 	enum lb_copy_message_type type;
 	uint8_t flags;
 	uint64_t id;
-	uint64_t stamp; /* see copier_owner.c */
+	uint64_t stamp; /* see replicator_owner.c */
 	int64_t ended_ns;
 	lb_mapped_ip source;
 	uint64_t session; /* a random number of the daemon */

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Has the stores work for the copier, each in its worker's thread and a slice in each event-loop
- * iteration. The results go into the inbox. The cluster's thread calls these functions.
+ * Has the stores work for the replicator, each in its worker's thread and a slice in each
+ * event-loop iteration. The results go into the inbox. The cluster's thread calls these functions.
  */
 #ifndef LB_COPIES_WORK_H
 #define LB_COPIES_WORK_H

@@ -44,7 +44,7 @@ static void live(struct sim *s, uint64_t ms)
 	for (uint64_t end = s->now_ms + ms; s->now_ms < end; sim_step(s)) {
 		struct sim_node *n = &s->nodes[sim_random(s, s->count)];
 
-		if (!n->copier)
+		if (!n->replicator)
 			continue;
 		if (!sim_random(s, 25) && sim_serves(n, n->index))
 			sim_open(n, 1);
@@ -80,7 +80,7 @@ static void begin(struct sim *s, struct sim_node *n, enum event e)
 	n->vrrp_group |= e == CUT || e == CUT_VRRP;
 	for (uint32_t left = e == FLAP ? 12 : 0; left--; live(s, sim_random(s, 120)))
 		n->gives_way = left % 2;
-	if (e == UPGRADE && n->copier)
+	if (e == UPGRADE && n->replicator)
 		sim_upgrade(n);
 	if (e == LEAVE)
 		leave(s, n);
@@ -98,7 +98,7 @@ static void repair(struct sim *s, struct sim_node *n)
 		printf("%6llu --- %s: repair\n", (unsigned long long)s->now_ms, n->name);
 	n->gives_way = false;
 	n->channel_group = n->vrrp_group = 0;
-	if (n->copier)
+	if (n->replicator)
 		return;
 	/* keepalived may come before the daemon. */
 	n->is_on = true;
@@ -153,7 +153,7 @@ static void fail_wildly(struct sim *s)
 	}
 	sim_for_each (n, s)
 		repair(s, n);
-	live(s, LB_COPIER_START_MS);
+	live(s, LB_REPLICATOR_START_MS);
 }
 
 static void run(void (*history)(struct sim *s))

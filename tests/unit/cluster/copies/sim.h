@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Copiers in a simulated site. Node n is "lb-n", has source n, and names the next node as its heir.
- * Each node has a clock of its own, a store that answers late, and a keepalived. The network loses,
- * doubles and reorders datagrams. One seed decides everything.
+ * Replicators in a simulated site. Node n is "lb-n", has source n, and names the next node as its
+ * heir. Each node has a clock of its own, a store that answers late, and a keepalived. The network
+ * loses, doubles and reorders datagrams. One seed decides everything.
  */
 #ifndef LB_TEST_COPIES_SIM_H
 #define LB_TEST_COPIES_SIM_H
@@ -19,8 +19,8 @@
 #include "base/array.h"
 #include "base/cleanup.h"
 #include "base/hash.h"
-#include "cluster/copies/copier.h"
 #include "cluster/copies/link.h"
+#include "cluster/copies/replicator.h"
 
 #define SIM_NODES_MAX 34u
 #define SIM_STEP_MS   2u
@@ -89,7 +89,7 @@ struct sim_node {
 	uint32_t last_group;            /* of the channel, at the last step */
 	uint64_t started_ms, joined_ms; /* the daemon has run, and been in that group, since then */
 	bool gives_way;                 /* keepalived holds no source */
-	struct lb_copier *copier;
+	struct lb_replicator *replicator;
 	int64_t due_ns;
 	struct lb_copies_report report;
 	struct sim_entry *store;
@@ -223,7 +223,10 @@ static inline void sim_verify(const struct sim_node *n, const struct lb_copy *co
 		  flow, (long long)error_ms);
 }
 
-/* --- what a copier asks for ------------------------------------------------------------------- */
+/*
+ * --- what a replicator asks for
+ * -------------------------------------------------------------------
+ */
 
 static inline void sim_send(void *arg, uint64_t id, const uint8_t *bytes, size_t len)
 {
@@ -268,7 +271,7 @@ static inline bool sim_begin_job(void *arg, enum lb_copy_job job, const struct l
 
 	sim_verify(n, copy);
 	sim_push(n, &n->jobs, (struct sim_event){SIM_JOB, job, (uint32_t)copy->id - 1});
-	assert_true(n->jobs.count - n->jobs.next <= LB_COPIER_JOBS_MAX);
+	assert_true(n->jobs.count - n->jobs.next <= LB_REPLICATOR_JOBS_MAX);
 	return true;
 }
 
@@ -402,7 +405,7 @@ static inline void sim_end(struct sim_node *n, uint32_t flow, bool by_peers)
 	f->ended_at = n->index;
 	f->was_cut = !by_peers;
 	sim_for_each (m, n->sim)
-		if (m->sources[f->source].is_held || !m->copier)
+		if (m->sources[f->source].is_held || !m->replicator)
 			sim_doubt(m, flow);
 }
 
@@ -484,13 +487,13 @@ static inline void sim_read_inbox(struct sim_node *n)
 	for (const struct sim_event *e; (e = sim_pop(n, &n->inbox)); n->due_ns = 0) {
 		if (e->type == SIM_PUT) {
 			sim_describe(n, e->flow, e->ms, &copy);
-			lb_copier_put(n->copier, sim_clock(n), &copy);
+			lb_replicator_put(n->replicator, sim_clock(n), &copy);
 		} else if (e->type == SIM_END) {
-			lb_copier_end(n->copier, sim_clock(n), e->flow + 1, e->result);
+			lb_replicator_end(n->replicator, sim_clock(n), e->flow + 1, e->result);
 		} else if (e->type == SIM_JOB) {
-			lb_copier_done(n->copier, sim_clock(n), e->flow + 1, e->result);
+			lb_replicator_done(n->replicator, sim_clock(n), e->flow + 1, e->result);
 		} else {
-			lb_copier_visited(n->copier);
+			lb_replicator_visited(n->replicator);
 		}
 	}
 }
@@ -511,14 +514,14 @@ static inline bool sim_flip(struct sim *s, bool *state, uint64_t *flip_ms, bool 
 static inline void sim_follow_members(struct sim_node *n)
 {
 	sim_for_each (m, n->sim) {
-		bool hears = m != n && m->copier && m->channel_group == n->channel_group;
+		bool hears = m != n && m->replicator && m->channel_group == n->channel_group;
 
 		if (sim_flip(n->sim, &n->members[m->index].is_member, &n->members[m->index].flip_ms,
 			     hears, hears ? sim_random(n->sim, 300) : 6000) ||
 		    (n->members[m->index].is_member && !(n->sim->now_ms % 1000))) {
-			lb_copier_member(n->copier, sim_clock(n), sim_id(m), m->name,
-					 n->members[m->index].is_member ? LB_MEMBER_ALIVE
-									: LB_MEMBER_DEAD);
+			lb_replicator_member(n->replicator, sim_clock(n), sim_id(m), m->name,
+					     n->members[m->index].is_member ? LB_MEMBER_ALIVE
+									    : LB_MEMBER_DEAD);
 			n->due_ns = 0;
 		}
 	}
@@ -544,8 +547,8 @@ static inline void sim_tell_address(struct sim_node *n, uint32_t source)
 	for (uint32_t flow = 0; !n->sources[source].is_held && flow < n->sim->flows_count; flow++)
 		if (n->sim->flows[flow].source == source)
 			sim_lose_source(n, flow);
-	if (n->copier)
-		lb_copier_addresses_changed(n->copier);
+	if (n->replicator)
+		lb_replicator_addresses_changed(n->replicator);
 	n->due_ns = 0;
 }
 
@@ -557,7 +560,8 @@ static inline void sim_set_held(struct sim_node *n, uint32_t source, bool held)
 
 static inline bool sim_is_eligible(const struct sim_node *n)
 {
-	return n->is_on && !n->gives_way && (!n->sim->tracks || (n->copier && n->report.may_hold));
+	return n->is_on && !n->gives_way &&
+	       (!n->sim->tracks || (n->replicator && n->report.may_hold));
 }
 
 /* The first eligible node from the home on gets a source: late, if the last holder is silent. */
@@ -587,10 +591,10 @@ static inline void sim_deliver(struct sim *s)
 	for (struct sim_datagram *next; d; d = next) {
 		struct sim_node *from = &s->nodes[d->from], *to = &s->nodes[d->to];
 
-		if (to->copier && !to->is_old && to->members[d->from].is_member &&
+		if (to->replicator && !to->is_old && to->members[d->from].is_member &&
 		    to->channel_group == from->channel_group) {
-			lb_copier_receive(to->copier, sim_clock(to), sim_id(from), d->bytes,
-					  d->len);
+			lb_replicator_receive(to->replicator, sim_clock(to), sim_id(from), d->bytes,
+					      d->len);
 			to->due_ns = 0;
 		}
 		next = d->next;
@@ -606,10 +610,10 @@ static inline void sim_step(struct sim *s)
 		sim_follow_vrrp(s, source);
 	sim_deliver(s);
 	sim_for_each (n, s) {
-		if (!n->copier || n->channel_group != n->last_group)
+		if (!n->replicator || n->channel_group != n->last_group)
 			n->joined_ms = s->now_ms;
 		n->last_group = n->channel_group;
-		if (!n->copier || n->is_old)
+		if (!n->replicator || n->is_old)
 			continue;
 		if (is_round)
 			sim_follow_members(n);
@@ -617,8 +621,8 @@ static inline void sim_step(struct sim *s)
 		sim_read_inbox(n);
 		if (sim_clock(n) < n->due_ns)
 			continue;
-		n->due_ns = lb_copier_run(n->copier, sim_clock(n));
-		lb_copier_report(n->copier, &n->report);
+		n->due_ns = lb_replicator_run(n->replicator, sim_clock(n));
+		lb_replicator_report(n->replicator, &n->report);
 		assert_int_equal(n->report.totals.malformed, 0);
 	}
 }
@@ -646,8 +650,9 @@ static inline void sim_configure(struct sim_node *n)
 	lb_mapped_ip source;
 
 	sim_address(source, n->index);
-	assert_int_equal(lb_copier_configure(n->copier, n->has_no_heir ? NULL : heir, &source, 1),
-			 0);
+	assert_int_equal(
+		lb_replicator_configure(n->replicator, n->has_no_heir ? NULL : heir, &source, 1),
+		0);
 	n->due_ns = 0;
 }
 
@@ -656,7 +661,7 @@ static inline void sim_kill(struct sim_node *n)
 {
 	for (uint32_t flow = 0; flow < n->sim->flows_count; flow++)
 		sim_doubt(n, flow);
-	lb_copier_free(&n->copier);
+	lb_replicator_free(&n->replicator);
 	n->jobs.count = n->jobs.next = n->inbox.count = n->inbox.next = 0;
 	n->visit_ms = n->reserved = 0;
 	memset(n->members, 0, sizeof(n->members));
@@ -669,13 +674,13 @@ enum sim_start { SIM_FRESH, SIM_ADOPTING, SIM_TAKING_OVER };
 
 static inline void sim_start(struct sim_node *n, enum sim_start how)
 {
-	static const struct lb_copier_ops ops = {
+	static const struct lb_replicator_ops ops = {
 		sim_send,        sim_has_address,    sim_takes,        sim_begin_job,
 		sim_begin_visit, sim_source_changed, sim_hold,         sim_hold_none,
 		sim_flows_moved, sim_sticky_came,    sim_heir_changed, sim_source_lost,
 		sim_reserve,
 	};
-	const struct lb_copier_params params = {
+	const struct lb_replicator_params params = {
 		.id = sim_id(n),
 		.seed = lb_hash_mix(lb_random_next(&n->sim->random)) | 1,
 		.nodes_min = n->sim->count,
@@ -688,11 +693,11 @@ static inline void sim_start(struct sim_node *n, enum sim_start how)
 
 	n->is_on = true;
 	n->started_ms = n->joined_ms = n->sim->now_ms;
-	assert_int_equal(lb_copier_new(&n->copier, &params, sim_clock(n)), 0);
+	assert_int_equal(lb_replicator_new(&n->replicator, &params, sim_clock(n)), 0);
 	sim_configure(n);
-	lb_copier_run(n->copier, sim_clock(n));
-	lb_copier_report(n->copier, &n->report);
-	lb_copier_serve(n->copier, sim_clock(n));
+	lb_replicator_run(n->replicator, sim_clock(n));
+	lb_replicator_report(n->replicator, &n->report);
+	lb_replicator_serve(n->replicator, sim_clock(n));
 }
 
 static inline void sim_upgrade(struct sim_node *n)
@@ -719,8 +724,8 @@ static inline void sim_die(struct sim_node *n)
 
 static inline void sim_set_leaving(struct sim_node *n, bool leaving)
 {
-	lb_copier_set_leaving(n->copier, leaving);
-	lb_copier_report(n->copier, &n->report);
+	lb_replicator_set_leaving(n->replicator, leaving);
+	lb_replicator_report(n->replicator, &n->report);
 	n->due_ns = 0;
 }
 
@@ -792,7 +797,7 @@ static inline void sim_free(struct sim **ps)
 	struct sim *s = LB_TAKE_PTR(*ps);
 
 	sim_for_each (n, s) {
-		lb_copier_free(&n->copier);
+		lb_replicator_free(&n->replicator);
 		free(n->store);
 		free(n->held);
 		free(n->jobs.all);
@@ -835,7 +840,7 @@ static inline void sim_finish(struct sim *s)
 		sim_check(s, f->lines == 1 || (!f->lines && f->may_be_lost), "flow %u has %u lines",
 			  flow, f->lines);
 	}
-	sim_run(s, 3 * LB_COPIER_REVIEW_MS);
+	sim_run(s, 3 * LB_REPLICATOR_REVIEW_MS);
 	sim_for_each (n, s) {
 		const struct lb_copies_report *r = &n->report;
 		uint64_t sum = r->flows + r->acknowledged + r->waiting + r->kept + r->records;

@@ -1,26 +1,26 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The state of a copier, for the files copier*.c only. A set of peers is a mask with a bit for each
- * element of lb_copier.peers.
+ * The state of a replicator, for the files replicator*.c only. A set of peers is a mask with a bit
+ * for each element of lb_replicator.peers.
  */
-#ifndef LB_COPIES_COPIER_STATE_H
-#define LB_COPIES_COPIER_STATE_H
+#ifndef LB_COPIES_REPLICATOR_STATE_H
+#define LB_COPIES_REPLICATOR_STATE_H
 
 #include "base/cleanup.h"
 #include "base/hash_table.h"
 #include "base/list.h"
-#include "cluster/copies/copier.h"
 #include "cluster/copies/link.h"
 #include "cluster/copies/packed.h"
+#include "cluster/copies/replicator.h"
 
-#define COPIER_MS(ms) ((int64_t)(ms)*1000000)
+#define REPLICATOR_MS(ms) ((int64_t)(ms)*1000000)
 
 /* Runs the next statement with the index <i> of each peer in <set>, which is read once. */
-#define copier_for_each_peer(i, set)       \
+#define replicator_for_each_peer(i, set)   \
 	for (uint32_t left_##i = (set), i; \
 	     left_##i && ((i) = (uint32_t)__builtin_ctz(left_##i), 1); left_##i &= left_##i - 1)
 
-struct copier_peer {
+struct replicator_peer {
 	uint64_t id;
 	char name[LB_WIRE_NAME_MAX];
 	uint32_t index, bit;
@@ -33,7 +33,7 @@ struct copier_peer {
 	bool is_leaving;
 	bool lacks_copies; /* we have dropped some of its copies while it was silent */
 	struct lb_copy_link link;
-	struct copier_stream {
+	struct replicator_stream {
 		/* The link has brought LB_SAY_NODE, and LB_SAY_ALL_SENT. */
 		bool is_greeted, has_all;
 		bool knows_state, knows_all; /* it has taken the same two messages to the peer */
@@ -41,13 +41,13 @@ struct copier_peer {
 		uint64_t *refusals;          /* ids that are still to be sent */
 		size_t refusals_count;
 	} stream;
-	struct lb_list *next;   /* in lb_copier.records: the first one that it may lack */
+	struct lb_list *next;   /* in lb_replicator.records: the first one that it may lack */
 	uint64_t flushed_visit; /* it has answered all that this visit has put */
 	uint64_t sent, acked;   /* our flows with its bit in these sets */
 	uint64_t kept;          /* its flows that we have copies of */
 };
 
-struct copier_source {
+struct replicator_source {
 	struct lb_hash_item item; /* the key is the address */
 	struct lb_list node;
 	bool is_configured, is_new;
@@ -67,14 +67,14 @@ struct copier_source {
 	/* The peers that have announced any flag, and these flags. Silent ones stay. */
 	uint32_t knowers, homes, holders, claimants; /* claimants hold it or have flows */
 	uint32_t targets, past_targets;              /* of copies */
-	struct copier_peer *taker; /* gets offers; NULL: we hold it, or none does */
+	struct replicator_peer *taker; /* gets offers; NULL: we hold it, or none does */
 	int64_t taker_ns;
 	uint64_t visit; /* it renews the flows for <taker> */
 	uint64_t records, flows, copies, arriving;
 	uint64_t inherited, handed_over; /* since it came or went */
 };
 
-enum copier_state {
+enum replicator_state {
 	RECORD_OWN,  /* this node owns the flow */
 	RECORD_COPY, /* another one does, or did */
 	RECORD_VOID, /* it is no longer our concern */
@@ -85,17 +85,17 @@ enum copier_state {
 };
 
 /* What a record adds to the counts. */
-struct copier_tally {
+struct replicator_tally {
 	uint32_t sent, acked, owners;
 	uint8_t state;
 	bool is_flow, is_in_store, is_arriving, is_held, is_sticky;
 };
 
-/* All that this node knows of one flow. After a change, call copier_settle(). */
-struct copier_record {
+/* All that this node knows of one flow. After a change, call replicator_settle(). */
+struct replicator_record {
 	struct lb_hash_item item; /* the key begins with the id */
 	struct lb_list node, todo;
-	struct copier_source *source;
+	struct replicator_source *source;
 	uint8_t *copy;  /* packed; NULL: the record is over, and the stores do not have the flow */
 	uint8_t *offer; /* packed: it has come for a flow that we have, and is to be merged */
 	int64_t since_ns; /* the last put, the last copy, or the last news about its end */
@@ -112,7 +112,7 @@ struct copier_record {
 	uint32_t owners; /* peers that own the flow */
 	uint32_t former; /* peers that did so before their link was reset */
 	uint32_t givers; /* peers that wait for LB_SAY_TAKEN */
-	struct copier_tally counted;
+	struct replicator_tally counted;
 	uint32_t reservation; /* of its port: ops->reserve() */
 	uint16_t tries;
 	/* These three are a peer's index + 1, or 0. */
@@ -120,7 +120,7 @@ struct copier_record {
 	uint8_t given_by; /* we have inherited the flow from its offer */
 	uint8_t ended_by; /* it has ended the flow, which goes on here */
 	uint8_t kind;     /* 0: only its end is known */
-	uint8_t state;    /* enum copier_state */
+	uint8_t state;    /* enum replicator_state */
 	uint8_t job;      /* enum lb_copy_job: a store is at it */
 	bool is_in_store : 1;
 	bool is_merging : 1; /* <job> has got <offer> */
@@ -130,9 +130,9 @@ struct copier_record {
 	bool is_hearsay : 1; /* RECORD_FINAL: another node has seen the end */
 };
 
-struct lb_copier {
-	struct lb_copier_params params;
-	const struct lb_copier_ops *ops;
+struct lb_replicator {
+	struct lb_replicator_params params;
+	const struct lb_replicator_ops *ops;
 	void *arg;
 	int64_t now_ns, start_ns;
 	uint64_t random, session;
@@ -142,18 +142,18 @@ struct lb_copier {
 	bool has_caught_up; /* with its peers after the start, or has given up */
 	bool is_busy;       /* the next run is due soon */
 
-	struct copier_peer peers[LB_COPIES_PEERS_MAX];
+	struct replicator_peer peers[LB_COPIES_PEERS_MAX];
 	uint32_t used, reachable;
-	uint32_t steady;          /* reachable for long enough to trust who else is silent */
-	struct copier_peer *heir; /* the effective one */
-	bool has_new_heir;        /* ops->heir_changed() is still to be called */
-	int64_t crowded_ns;       /* when a member last found no room; 0: never */
-	int64_t beat_ns, send_ns; /* the next heartbeat; the token bucket of batches */
+	uint32_t steady;              /* reachable for long enough to trust who else is silent */
+	struct replicator_peer *heir; /* the effective one */
+	bool has_new_heir;            /* ops->heir_changed() is still to be called */
+	int64_t crowded_ns;           /* when a member last found no room; 0: never */
+	int64_t beat_ns, send_ns;     /* the next heartbeat; the token bucket of batches */
 	uint32_t first_sender;
 
 	struct lb_hash_table sources_by_addr;
 	struct lb_list sources;
-	struct copier_source no_source; /* of records without a source */
+	struct replicator_source no_source; /* of records without a source */
 	bool needs_plan, needs_addresses;
 
 	struct lb_hash_table records_by_id;
@@ -170,17 +170,17 @@ struct lb_copier {
 	/* Visits are numbered from 1 on. */
 	uint64_t visits_wanted, visits_begun, visits_done;
 	uint64_t search_visit;  /* it finds flows that have no record */
-	uint64_t leaving_visit; /* it renews all flows for lb_copier_set_leaving() */
+	uint64_t leaving_visit; /* it renews all flows for lb_replicator_set_leaving() */
 
 	struct lb_copies_totals totals;
 };
 
-static inline bool copier_kind_is_flow(unsigned int kind)
+static inline bool replicator_kind_is_flow(unsigned int kind)
 {
 	return kind == LB_COPY_TCP || kind == LB_COPY_UDP;
 }
 
-static inline uint64_t copier_record_id(const struct copier_record *r)
+static inline uint64_t replicator_record_id(const struct replicator_record *r)
 {
 	uint64_t id;
 
@@ -188,82 +188,85 @@ static inline uint64_t copier_record_id(const struct copier_record *r)
 	return id;
 }
 
-static inline bool copier_is_searching(const struct lb_copier *c)
+static inline bool replicator_is_searching(const struct lb_replicator *c)
 {
 	return c->visits_done < c->search_visit;
 }
 
 /* Returns the number of a visit that has not begun yet. */
-static inline uint64_t copier_want_visit(struct lb_copier *c)
+static inline uint64_t replicator_want_visit(struct lb_replicator *c)
 {
 	return c->visits_wanted = c->visits_begun + 1;
 }
 
 /* Has all records looked at in this run, or the next one. */
-static inline void copier_want_review(struct lb_copier *c)
+static inline void replicator_want_review(struct lb_replicator *c)
 {
 	c->review_ns = c->now_ns;
 }
 
-/* copier.c */
-void copier_advance(struct lb_copier *c, int64_t now_ns);
+/* replicator.c */
+void replicator_advance(struct lb_replicator *c, int64_t now_ns);
 
-/* copier_peer.c */
-struct copier_peer *copier_peer_find(struct lb_copier *c, uint64_t id);
+/* replicator_peer.c */
+struct replicator_peer *replicator_peer_find(struct lb_replicator *c, uint64_t id);
 /* Returns the first usable node on the chain of heirs from <id> on, before this node; or NULL. */
-struct copier_peer *copier_peer_on_chain(struct lb_copier *c, uint64_t id);
-void copier_peer_hear_node(struct lb_copier *c, struct copier_peer *p,
-			   const struct lb_copy_message *m);
+struct replicator_peer *replicator_peer_on_chain(struct lb_replicator *c, uint64_t id);
+void replicator_peer_hear_node(struct lb_replicator *c, struct replicator_peer *p,
+			       const struct lb_copy_message *m);
 /* Removes forgotten peers, and makes up for links that were reset. */
-void copier_peers_tidy(struct lb_copier *c);
+void replicator_peers_tidy(struct lb_replicator *c);
 /* Finds out who answers, and who is the heir. */
-void copier_peers_plan(struct lb_copier *c);
+void replicator_peers_plan(struct lb_replicator *c);
 /* Has our state sent to all peers again. */
-void copier_peers_tell(struct lb_copier *c);
-void copier_peer_fini(struct copier_peer *p);
+void replicator_peers_tell(struct lb_replicator *c);
+void replicator_peer_fini(struct replicator_peer *p);
 
-/* copier_source.c */
-struct copier_source *copier_source_find(struct lb_copier *c, const lb_mapped_ip addr);
+/* replicator_source.c */
+struct replicator_source *replicator_source_find(struct lb_replicator *c, const lb_mapped_ip addr);
 /* Finds or adds it. NULL: there is no room, or this is no address. */
-struct copier_source *copier_source_get(struct lb_copier *c, const lb_mapped_ip addr);
+struct replicator_source *replicator_source_get(struct lb_replicator *c, const lb_mapped_ip addr);
 /* Lets the flags that <p> has announced count. */
-void copier_sources_commit(struct lb_copier *c, const struct copier_peer *p);
+void replicator_sources_commit(struct lb_replicator *c, const struct replicator_peer *p);
 /* The first comes before the review of a run, and the second after it. */
-void copier_sources_plan(struct lb_copier *c);
-void copier_sources_finish(struct lb_copier *c);
+void replicator_sources_plan(struct lb_replicator *c);
+void replicator_sources_finish(struct lb_replicator *c);
 
-/* copier_record.c */
-struct copier_record *copier_record_find(const struct lb_copier *c, uint64_t id);
+/* replicator_record.c */
+struct replicator_record *replicator_record_find(const struct lb_replicator *c, uint64_t id);
 /* Returns a record in RECORD_VOID, or NULL. */
-struct copier_record *copier_record_new(struct lb_copier *c, uint64_t id);
+struct replicator_record *replicator_record_new(struct lb_replicator *c, uint64_t id);
 /* Replaces the copy, and takes kind and source from it. False: there is no memory. */
-bool copier_record_fill(struct lb_copier *c, struct copier_record *r, struct copier_source *source,
-			const struct lb_copy *copy);
+bool replicator_record_fill(struct lb_replicator *c, struct replicator_record *r,
+			    struct replicator_source *source, const struct lb_copy *copy);
 /* Has the peers' streams come to <r> again. The second one does so for all records. */
-void copier_record_repeat(struct lb_copier *c, struct copier_record *r);
-void copier_records_repeat(struct lb_copier *c, uint32_t peers);
-enum lb_copy_job copier_record_needs(const struct lb_copier *c, const struct copier_record *r);
+void replicator_record_repeat(struct lb_replicator *c, struct replicator_record *r);
+void replicator_records_repeat(struct lb_replicator *c, uint32_t peers);
+enum lb_copy_job replicator_record_needs(const struct lb_replicator *c,
+					 const struct replicator_record *r);
 /* Draws the consequences of a change. That may free <r>. */
-void copier_settle(struct lb_copier *c, struct copier_record *r);
+void replicator_settle(struct lb_replicator *c, struct replicator_record *r);
 /* Calls <fn> for each record, and settles it. <fn> must not move the record. */
-void copier_records_each(struct lb_copier *c, struct copier_peer *p,
-			 void (*fn)(struct lb_copier *c, struct copier_record *r,
-				    struct copier_peer *p));
-void copier_records_fini(struct lb_copier *c);
+void replicator_records_each(struct lb_replicator *c, struct replicator_peer *p,
+			     void (*fn)(struct lb_replicator *c, struct replicator_record *r,
+					struct replicator_peer *p));
+void replicator_records_fini(struct lb_replicator *c);
 
-/* copier_owner.c */
-void copier_owner_hear(struct lb_copier *c, struct copier_peer *p, const struct lb_copy_message *m);
+/* replicator_owner.c */
+void replicator_owner_hear(struct lb_replicator *c, struct replicator_peer *p,
+			   const struct lb_copy_message *m);
 /* <p> does not own the flow. A copy without another owner becomes void. */
-void copier_owner_release(struct lb_copier *c, struct copier_record *r, struct copier_peer *p);
+void replicator_owner_release(struct lb_replicator *c, struct replicator_record *r,
+			      struct replicator_peer *p);
 /* Does not move the record. If peers know it, the caller has their streams come to it again. */
-void copier_owner_void(struct copier_record *r);
-void copier_owner_review(struct lb_copier *c);
-void copier_owner_begin_jobs(struct lb_copier *c);
+void replicator_owner_void(struct replicator_record *r);
+void replicator_owner_review(struct lb_replicator *c);
+void replicator_owner_begin_jobs(struct lb_replicator *c);
 
-/* copier_stream.c */
-void copier_stream_refuse(struct copier_peer *p, uint64_t id);
-void copier_streams_read(struct lb_copier *c);
-void copier_streams_write(struct lb_copier *c);
-bool copier_stream_is_quiet(const struct lb_copier *c, const struct copier_peer *p);
+/* replicator_stream.c */
+void replicator_stream_refuse(struct replicator_peer *p, uint64_t id);
+void replicator_streams_read(struct lb_replicator *c);
+void replicator_streams_write(struct lb_replicator *c);
+bool replicator_stream_is_quiet(const struct lb_replicator *c, const struct replicator_peer *p);
 
 #endif

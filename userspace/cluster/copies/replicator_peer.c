@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* The peers of a copier: which ones answer, which have restarted, and who is the heir. */
+/* The peers of a replicator: which ones answer, which have restarted, and who is the heir. */
 #include "base/hash.h"
-#include "cluster/copies/copier_state.h"
+#include "cluster/copies/replicator_state.h"
 
 /* A member that has not answered in this time is an older version, or has no shared addresses. */
 #define MUTE_MS 2000
@@ -10,29 +10,29 @@
 /* When a partition ends, the peers answer again within this time of each other. */
 #define STEADY_MS 3000
 
-struct copier_peer *copier_peer_find(struct lb_copier *c, uint64_t id)
+struct replicator_peer *replicator_peer_find(struct lb_replicator *c, uint64_t id)
 {
-	copier_for_each_peer (i, c->used)
+	replicator_for_each_peer (i, c->used)
 		if (c->peers[i].id == id)
 			return &c->peers[i];
 	return NULL;
 }
 
-void copier_peers_tell(struct lb_copier *c)
+void replicator_peers_tell(struct lb_replicator *c)
 {
-	copier_for_each_peer (i, c->used)
+	replicator_for_each_peer (i, c->used)
 		c->peers[i].stream.knows_state = false;
 }
 
 /* --- members ---------------------------------------------------------------------------------- */
 
 /* Has the peer removed that has been gone for the longest time. */
-static void peer_make_room(struct lb_copier *c)
+static void peer_make_room(struct lb_replicator *c)
 {
-	struct copier_peer *oldest = NULL;
+	struct replicator_peer *oldest = NULL;
 
-	copier_for_each_peer (i, c->used) {
-		struct copier_peer *p = &c->peers[i];
+	replicator_for_each_peer (i, c->used) {
+		struct replicator_peer *p = &c->peers[i];
 
 		if (!p->is_member && (!oldest || p->heard_ns < oldest->heard_ns))
 			oldest = p;
@@ -43,12 +43,12 @@ static void peer_make_room(struct lb_copier *c)
 		c->crowded_ns = c->now_ns;
 }
 
-static struct copier_peer *peer_add(struct lb_copier *c, uint64_t id, const char *name)
+static struct replicator_peer *peer_add(struct lb_replicator *c, uint64_t id, const char *name)
 {
 	uint32_t index = (uint32_t)__builtin_ctz(~c->used);
-	struct copier_peer *p = &c->peers[index];
+	struct replicator_peer *p = &c->peers[index];
 
-	*p = (struct copier_peer){
+	*p = (struct replicator_peer){
 		.id = id, .index = index, .bit = 1u << index, .next = &c->records};
 	(void)snprintf(p->name, sizeof(p->name), "%s", name);
 	lb_copy_link_init(&p->link, lb_random_next(&c->random));
@@ -56,13 +56,13 @@ static struct copier_peer *peer_add(struct lb_copier *c, uint64_t id, const char
 	return p;
 }
 
-void lb_copier_member(struct lb_copier *c, int64_t now_ns, uint64_t id, const char *name,
-		      enum lb_member_state state)
+void lb_replicator_member(struct lb_replicator *c, int64_t now_ns, uint64_t id, const char *name,
+			  enum lb_member_state state)
 {
-	struct copier_peer *p = copier_peer_find(c, id);
+	struct replicator_peer *p = replicator_peer_find(c, id);
 	bool is_member = state <= LB_MEMBER_SUSPECT;
 
-	copier_advance(c, now_ns);
+	replicator_advance(c, now_ns);
 	if (!p && is_member && id != c->params.id) {
 		if (~c->used)
 			p = peer_add(c, id, name);
@@ -78,21 +78,21 @@ void lb_copier_member(struct lb_copier *c, int64_t now_ns, uint64_t id, const ch
 	p->is_member = is_member;
 }
 
-void lb_copier_member_forgotten(struct lb_copier *c, uint64_t id)
+void lb_replicator_member_forgotten(struct lb_replicator *c, uint64_t id)
 {
-	struct copier_peer *p = copier_peer_find(c, id);
+	struct replicator_peer *p = replicator_peer_find(c, id);
 
 	if (p)
 		p->is_forgotten = true;
 }
 
-void lb_copier_receive(struct lb_copier *c, int64_t now_ns, uint64_t from, const uint8_t *bytes,
-		       size_t len)
+void lb_replicator_receive(struct lb_replicator *c, int64_t now_ns, uint64_t from,
+			   const uint8_t *bytes, size_t len)
 {
-	struct copier_peer *p = copier_peer_find(c, from);
+	struct replicator_peer *p = replicator_peer_find(c, from);
 	int r;
 
-	copier_advance(c, now_ns);
+	replicator_advance(c, now_ns);
 	r = p ? lb_copy_link_receive(&p->link, c->now_ns, bytes, len) : 0;
 	c->totals.malformed += r < 0;
 	if (r > 0 && p->stream.is_greeted && !p->link.was_reset)
@@ -102,7 +102,8 @@ void lb_copier_receive(struct lb_copier *c, int64_t now_ns, uint64_t from, const
 /* --- restarts --------------------------------------------------------------------------------- */
 
 /* The peer may have lost all that we have sent. Whether it still has its flows is not known yet. */
-static void peer_doubt_record(struct lb_copier *c, struct copier_record *r, struct copier_peer *p)
+static void peer_doubt_record(struct lb_replicator *c, struct replicator_record *r,
+			      struct replicator_peer *p)
 {
 	r->former |= r->owners & p->bit;
 	r->owners &= ~p->bit;
@@ -116,51 +117,53 @@ static void peer_doubt_record(struct lb_copier *c, struct copier_record *r, stru
 }
 
 /* The peer does not have the flow, and has not ended it. So a copy becomes stranded. */
-static void peer_leave_record(struct lb_copier *c, struct copier_record *r, struct copier_peer *p)
+static void peer_leave_record(struct lb_replicator *c, struct replicator_record *r,
+			      struct replicator_peer *p)
 {
 	r->former &= ~p->bit;
 	r->known &= ~p->bit;
 	r->withdrawn &= ~p->bit;
 }
 
-static void peer_leave_lost(struct lb_copier *c, struct copier_record *r, struct copier_peer *p)
+static void peer_leave_lost(struct lb_replicator *c, struct replicator_record *r,
+			    struct replicator_peer *p)
 {
 	if (!(p->adopted >> r->kind & 1))
 		peer_leave_record(c, r, p);
 }
 
-static void peer_reset(struct lb_copier *c, struct copier_peer *p)
+static void peer_reset(struct lb_replicator *c, struct replicator_peer *p)
 {
 	free(p->stream.refusals);
-	p->stream = (struct copier_stream){};
+	p->stream = (struct replicator_stream){};
 	p->link.was_reset = p->lacks_copies = false;
-	copier_records_each(c, p, peer_doubt_record);
+	replicator_records_each(c, p, peer_doubt_record);
 	lb_list_for_each (it, &c->sources) {
-		struct copier_source *s = lb_container_of(it, struct copier_source, node);
+		struct replicator_source *s = lb_container_of(it, struct replicator_source, node);
 
 		s->told[p->index] = s->heard[p->index] = 0;
 	}
 }
 
-void copier_peer_fini(struct copier_peer *p)
+void replicator_peer_fini(struct replicator_peer *p)
 {
 	free(p->stream.refusals);
 	lb_copy_link_fini(&p->link);
 }
 
-static void peer_remove(struct lb_copier *c, struct copier_peer *p)
+static void peer_remove(struct lb_replicator *c, struct replicator_peer *p)
 {
 	peer_reset(c, p);
-	copier_records_each(c, p, peer_leave_record);
-	copier_sources_commit(c, p);
-	copier_peer_fini(p);
+	replicator_records_each(c, p, peer_leave_record);
+	replicator_sources_commit(c, p);
+	replicator_peer_fini(p);
 	c->used &= ~p->bit;
 }
 
-void copier_peers_tidy(struct lb_copier *c)
+void replicator_peers_tidy(struct lb_replicator *c)
 {
-	copier_for_each_peer (i, c->used) {
-		struct copier_peer *p = &c->peers[i];
+	replicator_for_each_peer (i, c->used) {
+		struct replicator_peer *p = &c->peers[i];
 
 		if (p->is_forgotten)
 			peer_remove(c, p);
@@ -169,36 +172,36 @@ void copier_peers_tidy(struct lb_copier *c)
 	}
 }
 
-void copier_peer_hear_node(struct lb_copier *c, struct copier_peer *p,
-			   const struct lb_copy_message *m)
+void replicator_peer_hear_node(struct lb_replicator *c, struct replicator_peer *p,
+			       const struct lb_copy_message *m)
 {
 	if (!p->stream.is_greeted) {
 		p->adopted = m->adopted;
 		if (p->session && p->session != m->session)
-			copier_records_each(c, p, peer_leave_lost);
+			replicator_records_each(c, p, peer_leave_lost);
 		p->session = m->session ?: 1;
 		p->stream.is_greeted = true;
 		p->heard_ns = c->now_ns;
 		c->has_new_heir |= p == c->heir;
-		copier_records_repeat(c, p->bit);
-		copier_want_review(c);
+		replicator_records_repeat(c, p->bit);
+		replicator_want_review(c);
 	}
 	p->heir = m->heir;
 	p->is_leaving = m->flags & LB_NODE_IS_LEAVING;
-	copier_sources_commit(c, p);
+	replicator_sources_commit(c, p);
 }
 
 /* --- the heir --------------------------------------------------------------------------------- */
 
-static bool peer_is_usable(const struct lb_copier *c, const struct copier_peer *p)
+static bool peer_is_usable(const struct lb_replicator *c, const struct replicator_peer *p)
 {
 	return c->reachable & p->bit && !p->is_leaving;
 }
 
-struct copier_peer *copier_peer_on_chain(struct lb_copier *c, uint64_t id)
+struct replicator_peer *replicator_peer_on_chain(struct lb_replicator *c, uint64_t id)
 {
 	for (unsigned int steps = 0; steps < LB_COPIES_PEERS_MAX; steps++) {
-		struct copier_peer *p = copier_peer_find(c, id);
+		struct replicator_peer *p = replicator_peer_find(c, id);
 
 		if (!p || peer_is_usable(c, p))
 			return p;
@@ -208,12 +211,12 @@ struct copier_peer *copier_peer_on_chain(struct lb_copier *c, uint64_t id)
 }
 
 /* Each node takes the one whose id follows its own, so that they do not all take the same. */
-static struct copier_peer *peer_find_any(struct lb_copier *c)
+static struct replicator_peer *peer_find_any(struct lb_replicator *c)
 {
-	struct copier_peer *best = NULL;
+	struct replicator_peer *best = NULL;
 
-	copier_for_each_peer (i, c->reachable) {
-		struct copier_peer *p = &c->peers[i];
+	replicator_for_each_peer (i, c->reachable) {
+		struct replicator_peer *p = &c->peers[i];
 
 		if (peer_is_usable(c, p) &&
 		    (!best || p->id - c->params.id < best->id - c->params.id))
@@ -223,9 +226,9 @@ static struct copier_peer *peer_find_any(struct lb_copier *c)
 }
 
 /* A node without `cluster.heir` has one too, for the flows that it inherits. */
-static void peers_choose_heir(struct lb_copier *c)
+static void peers_choose_heir(struct lb_replicator *c)
 {
-	struct copier_peer *heir = copier_peer_on_chain(c, c->heir_id);
+	struct replicator_peer *heir = replicator_peer_on_chain(c, c->heir_id);
 
 	if (!heir && c->has_caught_up)
 		heir = peer_find_any(c);
@@ -235,52 +238,53 @@ static void peers_choose_heir(struct lb_copier *c)
 
 /* --- who answers ------------------------------------------------------------------------------ */
 
-static bool peer_is_awaited(const struct lb_copier *c, const struct copier_peer *p)
+static bool peer_is_awaited(const struct lb_replicator *c, const struct replicator_peer *p)
 {
 	if (!p->is_member || p->stream.has_all)
 		return false;
-	return c->reachable & p->bit || c->now_ns - p->joined_ns < COPIER_MS(MUTE_MS);
+	return c->reachable & p->bit || c->now_ns - p->joined_ns < REPLICATOR_MS(MUTE_MS);
 }
 
-static bool peers_have_answered(const struct lb_copier *c)
+static bool peers_have_answered(const struct lb_replicator *c)
 {
 	int64_t waited_ns = c->now_ns - c->start_ns;
 	uint32_t nodes = 1;
 
-	if (waited_ns >= COPIER_MS(LB_COPIER_START_MS))
+	if (waited_ns >= REPLICATOR_MS(LB_REPLICATOR_START_MS))
 		return true;
-	copier_for_each_peer (i, c->used) {
+	replicator_for_each_peer (i, c->used) {
 		if (peer_is_awaited(c, &c->peers[i]))
 			return false;
 		nodes += c->peers[i].is_member;
 	}
-	return nodes > 1 && (nodes >= c->params.nodes_min || waited_ns >= COPIER_MS(MISSING_MS));
+	return nodes > 1 &&
+	       (nodes >= c->params.nodes_min || waited_ns >= REPLICATOR_MS(MISSING_MS));
 }
 
-static void peers_find_reachable(struct lb_copier *c)
+static void peers_find_reachable(struct lb_replicator *c)
 {
 	uint32_t reachable = 0, steady = 0;
 
-	copier_for_each_peer (i, c->used) {
-		struct copier_peer *p = &c->peers[i];
+	replicator_for_each_peer (i, c->used) {
+		struct replicator_peer *p = &c->peers[i];
 
 		if (!p->session || !p->is_member ||
-		    c->now_ns - p->heard_ns >= COPIER_MS(LB_COPIER_SILENT_MS))
+		    c->now_ns - p->heard_ns >= REPLICATOR_MS(LB_REPLICATOR_SILENT_MS))
 			continue;
 		if (!(c->reachable & p->bit))
 			p->reachable_ns = c->now_ns;
 		reachable |= p->bit;
-		steady |= c->now_ns - p->reachable_ns >= COPIER_MS(STEADY_MS) ? p->bit : 0;
+		steady |= c->now_ns - p->reachable_ns >= REPLICATOR_MS(STEADY_MS) ? p->bit : 0;
 	}
 	if (reachable == c->reachable && steady == c->steady)
 		return;
 	c->reachable = reachable;
 	c->steady = steady;
 	c->needs_plan = true;
-	copier_want_review(c);
+	replicator_want_review(c);
 }
 
-void copier_peers_plan(struct lb_copier *c)
+void replicator_peers_plan(struct lb_replicator *c)
 {
 	peers_find_reachable(c);
 	if (!c->has_caught_up && c->serves && peers_have_answered(c))

@@ -1,17 +1,20 @@
 /* SPDX-License-Identifier: MIT */
-/* The sources of a copier: who holds each one, where its copies go, and when its flows are here. */
-#include "cluster/copies/copier_state.h"
+/*
+ * The sources of a replicator: who holds each one, where its copies go, and when its flows are
+ * here.
+ */
+#include "cluster/copies/replicator_state.h"
 
-struct copier_source *copier_source_find(struct lb_copier *c, const lb_mapped_ip addr)
+struct replicator_source *replicator_source_find(struct lb_replicator *c, const lb_mapped_ip addr)
 {
 	struct lb_hash_item *item = lb_hash_table_find(&c->sources_by_addr, addr);
 
-	return item ? lb_container_of(item, struct copier_source, item) : NULL;
+	return item ? lb_container_of(item, struct replicator_source, item) : NULL;
 }
 
-struct copier_source *copier_source_get(struct lb_copier *c, const lb_mapped_ip addr)
+struct replicator_source *replicator_source_get(struct lb_replicator *c, const lb_mapped_ip addr)
 {
-	struct copier_source *s = copier_source_find(c, addr);
+	struct replicator_source *s = replicator_source_find(c, addr);
 
 	if (s || c->sources_by_addr.count == LB_COPIES_SOURCES_MAX ||
 	    !(addr[0] | addr[1] | addr[2] | addr[3]))
@@ -27,41 +30,41 @@ struct copier_source *copier_source_get(struct lb_copier *c, const lb_mapped_ip 
 	return s;
 }
 
-size_t lb_copier_configure(struct lb_copier *c, const char *heir, const lb_mapped_ip *sources,
-			   size_t count)
+size_t lb_replicator_configure(struct lb_replicator *c, const char *heir,
+			       const lb_mapped_ip *sources, size_t count)
 {
 	size_t refused = 0;
 
 	(void)snprintf(c->heir_name, sizeof(c->heir_name), "%s", heir ?: "");
 	c->heir_id = heir ? lb_wire_id(heir) : 0;
 	lb_list_for_each (it, &c->sources)
-		lb_container_of(it, struct copier_source, node)->is_configured = false;
+		lb_container_of(it, struct replicator_source, node)->is_configured = false;
 	for (size_t i = 0; i < count; i++) {
-		struct copier_source *s = copier_source_get(c, sources[i]);
+		struct replicator_source *s = replicator_source_get(c, sources[i]);
 
 		if (s)
 			s->is_configured = true;
 		refused += !s;
 	}
 	c->needs_plan = true;
-	copier_peers_tell(c);
+	replicator_peers_tell(c);
 	return refused;
 }
 
-void lb_copier_addresses_changed(struct lb_copier *c)
+void lb_replicator_addresses_changed(struct lb_replicator *c)
 {
 	c->needs_addresses = true;
 }
 
-static void source_mark(uint32_t *set, const struct copier_peer *p, bool is_in)
+static void source_mark(uint32_t *set, const struct replicator_peer *p, bool is_in)
 {
 	*set = is_in ? *set | p->bit : *set & ~p->bit;
 }
 
-void copier_sources_commit(struct lb_copier *c, const struct copier_peer *p)
+void replicator_sources_commit(struct lb_replicator *c, const struct replicator_peer *p)
 {
 	lb_list_for_each (it, &c->sources) {
-		struct copier_source *s = lb_container_of(it, struct copier_source, node);
+		struct replicator_source *s = lb_container_of(it, struct replicator_source, node);
 		uint8_t flags = s->heard[p->index];
 
 		source_mark(&s->knowers, p, flags);
@@ -74,7 +77,7 @@ void copier_sources_commit(struct lb_copier *c, const struct copier_peer *p)
 
 /* --- the address comes and goes --------------------------------------------------------------- */
 
-static void source_set_held(struct lb_copier *c, struct copier_source *s, bool held)
+static void source_set_held(struct lb_replicator *c, struct replicator_source *s, bool held)
 {
 	/* The previous daemon has inherited what there was. */
 	bool is_adopted = s->is_new && c->params.adopted && !c->has_caught_up;
@@ -90,90 +93,91 @@ static void source_set_held(struct lb_copier *c, struct copier_source *s, bool h
 	*(held ? &s->came_ns : &s->went_ns) = s->offered_ns = c->now_ns;
 	s->inherited = s->handed_over = 0;
 	c->needs_plan = true;
-	copier_want_review(c);
+	replicator_want_review(c);
 }
 
 /* A source of a node without an heir is an ordinary address, unless another node has it too. */
-static bool source_floats(const struct lb_copier *c, const struct copier_source *s)
+static bool source_floats(const struct lb_replicator *c, const struct replicator_source *s)
 {
 	return s->is_configured ? c->heir_id || s->homes : s->knowers || s->records;
 }
 
-static void source_follow_host(struct lb_copier *c, struct copier_source *s)
+static void source_follow_host(struct lb_replicator *c, struct replicator_source *s)
 {
 	bool floats = source_floats(c, s);
 
 	if (floats != s->floats) {
 		s->floats = floats;
 		c->needs_plan = true;
-		copier_want_review(c);
+		replicator_want_review(c);
 		/* Only now do the stores copy flows that an earlier daemon has inherited. */
 		if (floats && c->params.adopted)
-			c->search_visit = copier_want_visit(c);
+			c->search_visit = replicator_want_visit(c);
 	}
 	if (s->is_new || c->needs_addresses)
 		source_set_held(c, s, c->ops->has_address(c->arg, s->item.key32));
 	s->is_new = false;
 }
 
-static void source_await_offers(struct lb_copier *c, struct copier_source *s)
+static void source_await_offers(struct lb_replicator *c, struct replicator_source *s)
 {
 	uint32_t givers = s->claimants & c->reachable;
 
 	if (!c->has_caught_up)
 		s->offered_ns = c->now_ns;
 	if (!c->has_caught_up ||
-	    (givers && c->now_ns - s->offered_ns < COPIER_MS(LB_COPIER_OFFERS_MS))) {
+	    (givers && c->now_ns - s->offered_ns < REPLICATOR_MS(LB_REPLICATOR_OFFERS_MS))) {
 		c->is_busy |= c->has_caught_up;
 		return;
 	}
 	s->awaits_offers = false;
 	s->late = givers;
-	copier_want_review(c);
+	replicator_want_review(c);
 }
 
 /* --- where the copies go ---------------------------------------------------------------------- */
 
-static uint32_t source_bit_of(const struct copier_peer *p)
+static uint32_t source_bit_of(const struct replicator_peer *p)
 {
 	return p ? p->bit : 0;
 }
 
-static uint32_t source_find_targets(struct lb_copier *c, const struct copier_source *s)
+static uint32_t source_find_targets(struct lb_replicator *c, const struct replicator_source *s)
 {
 	uint32_t targets = source_bit_of(c->heir) | (s->holders & c->reachable);
 
 	if (s->homes && !s->is_configured)
 		targets |= source_bit_of(
-			copier_peer_on_chain(c, c->peers[__builtin_ctz(s->homes)].id));
+			replicator_peer_on_chain(c, c->peers[__builtin_ctz(s->homes)].id));
 	return s->floats ? targets : 0;
 }
 
-static void source_set_targets(struct lb_copier *c, struct copier_source *s, uint32_t targets)
+static void source_set_targets(struct lb_replicator *c, struct replicator_source *s,
+			       uint32_t targets)
 {
 	if (targets == s->targets)
 		return;
 	s->targets = targets;
 	s->past_targets |= targets;
 	if (s->records)
-		copier_records_repeat(c, s->past_targets);
+		replicator_records_repeat(c, s->past_targets);
 }
 
-static void source_choose_taker(struct lb_copier *c, struct copier_source *s)
+static void source_choose_taker(struct lb_replicator *c, struct replicator_source *s)
 {
 	uint32_t holders = s->is_held || !s->floats ? 0 : s->holders & c->reachable;
-	struct copier_peer *taker = holders ? &c->peers[__builtin_ctz(holders)] : NULL;
+	struct replicator_peer *taker = holders ? &c->peers[__builtin_ctz(holders)] : NULL;
 
 	if (taker == s->taker || holders & source_bit_of(s->taker))
 		return;
 	if (s->records)
-		copier_records_repeat(c, source_bit_of(s->taker) | source_bit_of(taker));
+		replicator_records_repeat(c, source_bit_of(s->taker) | source_bit_of(taker));
 	s->taker = taker;
 	s->taker_ns = c->now_ns;
-	s->visit = taker && (s->flows || s->may_have_young) ? copier_want_visit(c) : 0;
+	s->visit = taker && (s->flows || s->may_have_young) ? replicator_want_visit(c) : 0;
 }
 
-static void source_follow_peers(struct lb_copier *c, struct copier_source *s)
+static void source_follow_peers(struct lb_replicator *c, struct replicator_source *s)
 {
 	bool is_contested = s->is_held && s->holders & c->reachable;
 
@@ -182,13 +186,13 @@ static void source_follow_peers(struct lb_copier *c, struct copier_source *s)
 		source_choose_taker(c, s);
 		/* Some of the copies may be stranded now. */
 		if (s->copies && c->review_ns <= c->now_ns)
-			copier_records_repeat(c, source_bit_of(s->taker));
+			replicator_records_repeat(c, source_bit_of(s->taker));
 	}
 	s->contested_ns = is_contested ? s->contested_ns ?: c->now_ns : 0;
 	if (s->visit && s->visit <= c->visits_done) {
 		s->visit = 0;
 		s->may_have_young = false;
-		copier_records_repeat(c, source_bit_of(s->taker));
+		replicator_records_repeat(c, source_bit_of(s->taker));
 	}
 	if (s->owes_loss && s->taker) {
 		s->owes_loss = false;
@@ -198,19 +202,19 @@ static void source_follow_peers(struct lb_copier *c, struct copier_source *s)
 		source_await_offers(c, s);
 }
 
-void copier_sources_plan(struct lb_copier *c)
+void replicator_sources_plan(struct lb_replicator *c)
 {
 	lb_list_for_each (it, &c->sources)
-		source_follow_host(c, lb_container_of(it, struct copier_source, node));
+		source_follow_host(c, lb_container_of(it, struct replicator_source, node));
 	lb_list_for_each (it, &c->sources)
-		source_follow_peers(c, lb_container_of(it, struct copier_source, node));
+		source_follow_peers(c, lb_container_of(it, struct replicator_source, node));
 	source_set_targets(c, &c->no_source, c->heir_id ? source_bit_of(c->heir) : 0);
 	c->needs_plan = c->needs_addresses = false;
 }
 
 /* --- what others are told --------------------------------------------------------------------- */
 
-static uint8_t source_flags(const struct lb_copier *c, const struct copier_source *s)
+static uint8_t source_flags(const struct lb_replicator *c, const struct replicator_source *s)
 {
 	uint8_t flags = 0;
 
@@ -226,7 +230,7 @@ static uint8_t source_flags(const struct lb_copier *c, const struct copier_sourc
 	return s->floats ? flags : 0;
 }
 
-static bool source_is_needed(const struct copier_source *s)
+static bool source_is_needed(const struct replicator_source *s)
 {
 	if (s->is_configured || s->floats || s->records)
 		return true;
@@ -236,7 +240,7 @@ static bool source_is_needed(const struct copier_source *s)
 	return false;
 }
 
-static void source_finish(struct lb_copier *c, struct copier_source *s)
+static void source_finish(struct lb_replicator *c, struct replicator_source *s)
 {
 	uint8_t flags = source_flags(c, s);
 	bool is_here;
@@ -250,7 +254,7 @@ static void source_finish(struct lb_copier *c, struct copier_source *s)
 	s->told_floats = s->floats;
 	s->told_here = is_here;
 	if (flags != s->flags)
-		copier_peers_tell(c);
+		replicator_peers_tell(c);
 	s->flags = flags;
 	if (source_is_needed(s))
 		return;
@@ -259,10 +263,10 @@ static void source_finish(struct lb_copier *c, struct copier_source *s)
 	free(s);
 }
 
-void copier_sources_finish(struct lb_copier *c)
+void replicator_sources_finish(struct lb_replicator *c)
 {
 	for (struct lb_list *it = c->sources.next, *next; it != &c->sources; it = next) {
 		next = it->next;
-		source_finish(c, lb_container_of(it, struct copier_source, node));
+		source_finish(c, lb_container_of(it, struct replicator_source, node));
 	}
 }

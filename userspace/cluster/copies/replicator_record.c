@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The table of a copier's records, their counts, and what follows from a record's state. Each peer
- * has a position in the list of records, and is told what it lacks as that position moves on. So a
- * slow peer costs no memory, and gets only the latest copy of a flow.
+ * The table of a replicator's records, their counts, and what follows from a record's state. Each
+ * peer has a position in the list of records, and is told what it lacks as that position moves on.
+ * So a slow peer costs no memory, and gets only the latest copy of a flow.
  */
-#include "cluster/copies/copier_state.h"
+#include "cluster/copies/replicator_state.h"
 
 /* A note outlives the messages about its flow that are still under way. */
 #define NOTE_MS 5000
@@ -13,59 +13,59 @@
 /* A key stays held while packets are under way that have not found its flow. */
 #define HOLD_MS 1000
 
-static struct copier_record *record_at(struct lb_list *node)
+static struct replicator_record *record_at(struct lb_list *node)
 {
-	return lb_container_of(node, struct copier_record, node);
+	return lb_container_of(node, struct replicator_record, node);
 }
 
-struct copier_record *copier_record_find(const struct lb_copier *c, uint64_t id)
+struct replicator_record *replicator_record_find(const struct lb_replicator *c, uint64_t id)
 {
 	const uint64_t key[2] = {id};
 	struct lb_hash_item *item = lb_hash_table_find(&c->records_by_id, key);
 
-	return item ? lb_container_of(item, struct copier_record, item) : NULL;
+	return item ? lb_container_of(item, struct replicator_record, item) : NULL;
 }
 
 /* --- the list --------------------------------------------------------------------------------- */
 
-static void record_append(struct lb_copier *c, struct copier_record *r)
+static void record_append(struct lb_replicator *c, struct replicator_record *r)
 {
 	lb_list_append(&c->records, &r->node);
-	copier_for_each_peer (i, c->used)
+	replicator_for_each_peer (i, c->used)
 		if (c->peers[i].next == &c->records)
 			c->peers[i].next = &r->node;
 }
 
-static void record_unlink(struct lb_copier *c, struct copier_record *r)
+static void record_unlink(struct lb_replicator *c, struct replicator_record *r)
 {
-	copier_for_each_peer (i, c->used)
+	replicator_for_each_peer (i, c->used)
 		if (c->peers[i].next == &r->node)
 			c->peers[i].next = r->node.next;
 	lb_list_remove(&r->node);
 }
 
-void copier_record_repeat(struct lb_copier *c, struct copier_record *r)
+void replicator_record_repeat(struct lb_replicator *c, struct replicator_record *r)
 {
 	record_unlink(c, r);
 	record_append(c, r);
 }
 
-void copier_records_repeat(struct lb_copier *c, uint32_t peers)
+void replicator_records_repeat(struct lb_replicator *c, uint32_t peers)
 {
-	copier_for_each_peer (i, peers & c->used) {
+	replicator_for_each_peer (i, peers & c->used) {
 		c->peers[i].next = c->records.next;
 		c->peers[i].flushed_visit = 0;
 	}
 }
 
-void copier_records_each(struct lb_copier *c, struct copier_peer *p,
-			 void (*fn)(struct lb_copier *c, struct copier_record *r,
-				    struct copier_peer *p))
+void replicator_records_each(struct lb_replicator *c, struct replicator_peer *p,
+			     void (*fn)(struct lb_replicator *c, struct replicator_record *r,
+					struct replicator_peer *p))
 {
 	for (struct lb_list *it = c->records.next, *next; it != &c->records; it = next) {
 		next = it->next;
 		fn(c, record_at(it), p);
-		copier_settle(c, record_at(it));
+		replicator_settle(c, record_at(it));
 	}
 }
 
@@ -74,9 +74,9 @@ void copier_records_each(struct lb_copier *c, struct copier_peer *p,
 #define ADD    ((uint64_t)1)
 #define REMOVE ((uint64_t)-1)
 
-static void record_count(struct lb_copier *c, const struct copier_record *r, uint64_t step)
+static void record_count(struct lb_replicator *c, const struct replicator_record *r, uint64_t step)
 {
-	const struct copier_tally *t = &r->counted;
+	const struct replicator_tally *t = &r->counted;
 
 	c->counts[t->state] += step;
 	c->flows += t->is_flow && t->state == RECORD_OWN ? step : 0;
@@ -87,21 +87,21 @@ static void record_count(struct lb_copier *c, const struct copier_record *r, uin
 	r->source->flows += t->is_flow && t->is_in_store ? step : 0;
 	r->source->copies += t->state == RECORD_COPY ? step : 0;
 	r->source->arriving += t->is_arriving ? step : 0;
-	copier_for_each_peer (i, t->sent)
+	replicator_for_each_peer (i, t->sent)
 		c->peers[i].sent += step;
-	copier_for_each_peer (i, t->acked)
+	replicator_for_each_peer (i, t->acked)
 		c->peers[i].acked += step;
-	copier_for_each_peer (i, t->owners)
+	replicator_for_each_peer (i, t->owners)
 		c->peers[i].kept += step;
 }
 
-static struct copier_tally record_tally(const struct copier_record *r, enum lb_copy_job job)
+static struct replicator_tally record_tally(const struct replicator_record *r, enum lb_copy_job job)
 {
-	bool is_flow = copier_kind_is_flow(r->kind);
+	bool is_flow = replicator_kind_is_flow(r->kind);
 	bool is_own = is_flow && r->state == RECORD_OWN;
 	bool is_copy = is_flow && r->state == RECORD_COPY;
 
-	return (struct copier_tally){
+	return (struct replicator_tally){
 		.sent = is_own ? r->sent : 0,
 		.acked = is_own ? r->acked : 0,
 		.owners = is_copy ? r->owners | r->former : 0,
@@ -116,9 +116,9 @@ static struct copier_tally record_tally(const struct copier_record *r, enum lb_c
 
 /* --- life ------------------------------------------------------------------------------------- */
 
-struct copier_record *copier_record_new(struct lb_copier *c, uint64_t id)
+struct replicator_record *replicator_record_new(struct lb_replicator *c, uint64_t id)
 {
-	struct copier_record *r = calloc(1, sizeof(*r));
+	struct replicator_record *r = calloc(1, sizeof(*r));
 
 	if (!r)
 		return NULL;
@@ -132,8 +132,8 @@ struct copier_record *copier_record_new(struct lb_copier *c, uint64_t id)
 	return r;
 }
 
-bool copier_record_fill(struct lb_copier *c, struct copier_record *r, struct copier_source *source,
-			const struct lb_copy *copy)
+bool replicator_record_fill(struct lb_replicator *c, struct replicator_record *r,
+			    struct replicator_source *source, const struct lb_copy *copy)
 {
 	uint8_t *packed = realloc(r->copy, lb_copy_packed_size(copy));
 
@@ -153,14 +153,14 @@ bool copier_record_fill(struct lb_copier *c, struct copier_record *r, struct cop
 
 static void record_free(struct lb_hash_item *item)
 {
-	struct copier_record *r = lb_container_of(item, struct copier_record, item);
+	struct replicator_record *r = lb_container_of(item, struct replicator_record, item);
 
 	free(r->copy);
 	free(r->offer);
 	free(r);
 }
 
-static void record_delete(struct lb_copier *c, struct copier_record *r)
+static void record_delete(struct lb_replicator *c, struct replicator_record *r)
 {
 	record_count(c, r, REMOVE);
 	record_unlink(c, r);
@@ -169,16 +169,17 @@ static void record_delete(struct lb_copier *c, struct copier_record *r)
 	record_free(&r->item);
 }
 
-void copier_records_fini(struct lb_copier *c)
+void replicator_records_fini(struct lb_replicator *c)
 {
 	lb_hash_table_fini(&c->records_by_id, record_free);
 }
 
 /* --- consequences ----------------------------------------------------------------------------- */
 
-enum lb_copy_job copier_record_needs(const struct lb_copier *c, const struct copier_record *r)
+enum lb_copy_job replicator_record_needs(const struct lb_replicator *c,
+					 const struct replicator_record *r)
 {
-	const struct copier_source *s = r->source;
+	const struct replicator_source *s = r->source;
 
 	if (r->state == RECORD_OWN)
 		return r->offer ? LB_COPY_JOB_INHERIT : LB_COPY_JOB_NONE;
@@ -191,7 +192,7 @@ enum lb_copy_job copier_record_needs(const struct lb_copier *c, const struct cop
 		       : LB_COPY_JOB_NONE;
 }
 
-static void record_find_stranded(const struct lb_copier *c, struct copier_record *r)
+static void record_find_stranded(const struct lb_replicator *c, struct replicator_record *r)
 {
 	bool is_stranded = r->state == RECORD_COPY && !((r->owners | r->former) & c->reachable);
 
@@ -202,12 +203,12 @@ static void record_find_stranded(const struct lb_copier *c, struct copier_record
 	r->is_stranded = is_stranded;
 }
 
-static void record_hold(struct lb_copier *c, const struct copier_record *r, bool is_held)
+static void record_hold(struct lb_replicator *c, const struct replicator_record *r, bool is_held)
 {
 	struct lb_copy copy;
 
 	if (is_held || r->counted.is_held)
-		c->holds_ns = c->now_ns + COPIER_MS(HOLD_MS);
+		c->holds_ns = c->now_ns + REPLICATOR_MS(HOLD_MS);
 	if (!is_held || r->counted.is_held)
 		return;
 	lb_copy_unpack(&copy, r->copy);
@@ -215,7 +216,7 @@ static void record_hold(struct lb_copier *c, const struct copier_record *r, bool
 }
 
 /* New flows may leave from a source as soon as this host has it, so this must come before that. */
-static void record_reserve(struct lb_copier *c, struct copier_record *r)
+static void record_reserve(struct lb_replicator *c, struct replicator_record *r)
 {
 	bool is_wanted = r->kind == LB_COPY_UDP && r->state == RECORD_COPY &&
 			 (r->source->is_configured || r->source->is_held);
@@ -227,33 +228,33 @@ static void record_reserve(struct lb_copier *c, struct copier_record *r)
 		r->reservation = c->ops->reserve(c->arg, r->reservation, is_wanted ? &copy : NULL);
 }
 
-static bool record_awaits_nodes(const struct lb_copier *c, const struct copier_record *r)
+static bool record_awaits_nodes(const struct lb_replicator *c, const struct replicator_record *r)
 {
 	uint32_t nodes = (uint32_t)__builtin_popcount(c->steady) + 1;
 
 	return r->has_past && (c->used & ~c->steady || nodes < c->params.nodes_min) &&
-	       c->now_ns - r->event_ns < COPIER_MS(MISSING_MS);
+	       c->now_ns - r->event_ns < REPLICATOR_MS(MISSING_MS);
 }
 
 /* Whether a record that is over still has a use. Notes beyond the room wait for no silent peer. */
-static bool record_is_needed(const struct lb_copier *c, const struct copier_record *r)
+static bool record_is_needed(const struct lb_replicator *c, const struct replicator_record *r)
 {
 	if (c->counts[RECORD_VOID] + c->counts[RECORD_ENDED] + c->counts[RECORD_FINAL] >
 	    c->params.room)
 		return r->known & c->reachable;
 	if (r->known || r->state == RECORD_VOID)
 		return r->known;
-	return c->now_ns - r->since_ns < COPIER_MS(NOTE_MS) || copier_is_searching(c) ||
+	return c->now_ns - r->since_ns < REPLICATOR_MS(NOTE_MS) || replicator_is_searching(c) ||
 	       record_awaits_nodes(c, r);
 }
 
-void copier_settle(struct lb_copier *c, struct copier_record *r)
+void replicator_settle(struct lb_replicator *c, struct replicator_record *r)
 {
 	enum lb_copy_job job;
-	struct copier_tally tally;
+	struct replicator_tally tally;
 
 	record_find_stranded(c, r);
-	job = copier_record_needs(c, r);
+	job = replicator_record_needs(c, r);
 	if (job && !r->job && lb_list_empty(&r->todo))
 		lb_list_append(&c->todo, &r->todo);
 	tally = record_tally(r, job);

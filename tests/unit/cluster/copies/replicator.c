@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* The copier in single events of a site (sim.h), whose sources the tests move. */
+/* The replicator in single events of a site (sim.h), whose sources the tests move. */
 #include "sim.h"
 
 #define FLOWS 200u
@@ -145,7 +145,7 @@ static void keys_are_held_from_the_owners_silence_on(void **state)
 	assert_int_equal(b->held_count + c->report.kept, 0);
 	sim_run(s, 1000);
 	sim_die(a);
-	sim_await(s, LB_COPIER_SILENT_MS + LB_COPIER_BEAT_MS + 20, b->held_count == FLOWS);
+	sim_await(s, LB_REPLICATOR_SILENT_MS + LB_REPLICATOR_BEAT_MS + 20, b->held_count == FLOWS);
 	assert_int_equal(sim_flows_at(b), 0);
 	sim_set_held(b, 0, true);
 	sim_await(s, 30, b->sources[0].is_here);
@@ -163,7 +163,7 @@ static void a_holder_waits_only_briefly_for_a_node_that_has_just_died(void **sta
 	sim_set_held(b, 0, true);
 	sim_run(s, 10);
 	assert_int_equal(b->held_count, FLOWS);
-	sim_await(s, LB_COPIER_OFFERS_MS + 30, b->sources[0].is_here);
+	sim_await(s, LB_REPLICATOR_OFFERS_MS + 30, b->sources[0].is_here);
 	assert_int_equal(sim_flows_at(b), FLOWS);
 }
 
@@ -232,8 +232,8 @@ static void a_node_without_peers_may_hold_after_a_while(void **state)
 	SITE(2, 1);
 
 	sim_start(a, SIM_FRESH);
-	assert_in_range(sim_await(s, 20000, a->report.may_hold), LB_COPIER_START_MS,
-			LB_COPIER_START_MS + 300);
+	assert_in_range(sim_await(s, 20000, a->report.may_hold), LB_REPLICATOR_START_MS,
+			LB_REPLICATOR_START_MS + 300);
 	sim_set_held(a, 0, true);
 	sim_await(s, 10, a->sources[0].is_here);
 	sim_upgrade(a);
@@ -352,7 +352,7 @@ static void a_new_daemon_tells_its_ends_to_a_node_that_it_had_never_met(void **s
 		sim_upgrade(a);
 		sim_run(s, is_put ? 1000 : SIM_STEP_MS);
 		end_all(a, FLOWS, true);
-		sim_run(s, 3 * LB_COPIER_REVIEW_MS);
+		sim_run(s, 3 * LB_REPLICATOR_REVIEW_MS);
 		cut(b, false);
 		sim_set_held(b, 0, false);
 		sim_run(s, 3000);
@@ -385,8 +385,8 @@ static void stranded_copies_expire_and_are_sent_again(void **state)
 	sim_up(s);
 	open_copied(a, FLOWS);
 	a->channel_group = 1;
-	assert_true(sim_await(s, LB_COPIER_STRANDED_MS + LB_COPIER_REVIEW_MS + 2000,
-			      !b->report.records) > LB_COPIER_STRANDED_MS);
+	assert_true(sim_await(s, LB_REPLICATOR_STRANDED_MS + LB_REPLICATOR_REVIEW_MS + 2000,
+			      !b->report.records) > LB_REPLICATOR_STRANDED_MS);
 	assert_int_equal(b->report.totals.expired, FLOWS);
 	assert_int_equal(a->report.acknowledged, 0);
 	sim_await(s, 1500, !b->held_count);
@@ -535,7 +535,8 @@ static void sticky_clients_are_sent_once_and_kept_nowhere(void **state)
 
 	sim_up(s);
 	for (uint64_t id = 1; id <= FLOWS; id++)
-		lb_copier_put(a->copier, sim_clock(a), &(struct lb_copy){id, LB_COPY_STICKY});
+		lb_replicator_put(a->replicator, sim_clock(a),
+				  &(struct lb_copy){id, LB_COPY_STICKY});
 	sim_run(s, 1000);
 	assert_int_equal(b->sticky, FLOWS);
 	assert_int_equal(c->sticky + a->report.records + b->report.records + a->report.sticky, 0);
@@ -559,7 +560,7 @@ static void a_new_heir_gets_100000_flows_within_the_rate(void **state)
 	sim_set_leaving(b, true);
 	ms = sim_await(s, 5000, c->report.kept == 100000);
 	/* The others are acknowledgements. */
-	assert_true(s->datagrams - datagrams < ms * LB_COPIER_BATCH_RATE / 1000 * 11 / 10);
+	assert_true(s->datagrams - datagrams < ms * LB_REPLICATOR_BATCH_RATE / 1000 * 11 / 10);
 }
 
 static void thirty_three_nodes_take_part(void **state)

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: MIT */
-/* The copier as a whole: its time, the order of its work, and its report. See copier.h. */
+/* The replicator as a whole: its time, the order of its work, and its report. See replicator.h. */
 #include <errno.h>
 #include <sys/param.h>
 
 #include "base/hash.h"
-#include "cluster/copies/copier_state.h"
+#include "cluster/copies/replicator_state.h"
 
 #define BUSY_MS 5
 /* Runs come with each heartbeat, so a longer gap means that this process has not run. */
@@ -15,20 +15,20 @@
 #define CONTESTED_MS 2000
 #define CROWDED_MS   3000
 
-void copier_advance(struct lb_copier *c, int64_t now_ns)
+void replicator_advance(struct lb_replicator *c, int64_t now_ns)
 {
 	int64_t gap_ns = now_ns - c->now_ns;
 
 	/* The peers' heartbeats of this time wait in the socket. */
-	if (gap_ns > COPIER_MS(STALL_MS))
-		copier_for_each_peer (i, c->reachable)
+	if (gap_ns > REPLICATOR_MS(STALL_MS))
+		replicator_for_each_peer (i, c->reachable)
 			c->peers[i].heard_ns += gap_ns;
 	c->now_ns = MAX(c->now_ns, now_ns);
 }
 
-static void copier_tell_passing(struct lb_copier *c)
+static void replicator_tell_passing(struct lb_replicator *c)
 {
-	if (c->moved_ns && (!c->jobs || c->now_ns - c->moved_ns >= COPIER_MS(MOVED_MS))) {
+	if (c->moved_ns && (!c->jobs || c->now_ns - c->moved_ns >= REPLICATOR_MS(MOVED_MS))) {
 		c->moved_ns = 0;
 		c->ops->flows_moved(c->arg);
 	}
@@ -39,7 +39,7 @@ static void copier_tell_passing(struct lb_copier *c)
 	}
 }
 
-static void copier_begin_visit(struct lb_copier *c)
+static void replicator_begin_visit(struct lb_replicator *c)
 {
 	if (!c->serves || c->is_halted || c->visits_done < c->visits_begun ||
 	    c->visits_begun == c->visits_wanted)
@@ -48,64 +48,64 @@ static void copier_begin_visit(struct lb_copier *c)
 	c->ops->begin_visit(c->arg);
 }
 
-int64_t lb_copier_run(struct lb_copier *c, int64_t now_ns)
+int64_t lb_replicator_run(struct lb_replicator *c, int64_t now_ns)
 {
-	copier_advance(c, now_ns);
+	replicator_advance(c, now_ns);
 	c->is_busy = false;
-	copier_peers_tidy(c);
-	copier_streams_read(c);
-	copier_peers_plan(c);
-	copier_sources_plan(c);
+	replicator_peers_tidy(c);
+	replicator_streams_read(c);
+	replicator_peers_plan(c);
+	replicator_sources_plan(c);
 	if (c->now_ns >= c->review_ns) {
-		c->review_ns = c->now_ns + COPIER_MS(LB_COPIER_REVIEW_MS);
-		copier_owner_review(c);
+		c->review_ns = c->now_ns + REPLICATOR_MS(LB_REPLICATOR_REVIEW_MS);
+		replicator_owner_review(c);
 	}
-	copier_owner_begin_jobs(c);
-	copier_sources_finish(c);
-	copier_begin_visit(c);
-	copier_tell_passing(c);
+	replicator_owner_begin_jobs(c);
+	replicator_sources_finish(c);
+	replicator_begin_visit(c);
+	replicator_tell_passing(c);
 	if (c->has_new_heir && c->heir && c->heir_id) {
 		c->has_new_heir = false;
 		c->ops->heir_changed(c->arg);
 	}
-	copier_streams_write(c);
-	return c->is_busy ? c->now_ns + COPIER_MS(BUSY_MS) : c->beat_ns;
+	replicator_streams_write(c);
+	return c->is_busy ? c->now_ns + REPLICATOR_MS(BUSY_MS) : c->beat_ns;
 }
 
-bool lb_copier_is_quiet(const struct lb_copier *c)
+bool lb_replicator_is_quiet(const struct lb_replicator *c)
 {
-	copier_for_each_peer (i, c->reachable)
-		if (!copier_stream_is_quiet(c, &c->peers[i]))
+	replicator_for_each_peer (i, c->reachable)
+		if (!replicator_stream_is_quiet(c, &c->peers[i]))
 			return false;
 	return true;
 }
 
 /* --- this node -------------------------------------------------------------------------------- */
 
-void lb_copier_serve(struct lb_copier *c, int64_t now_ns)
+void lb_replicator_serve(struct lb_replicator *c, int64_t now_ns)
 {
-	copier_advance(c, now_ns);
+	replicator_advance(c, now_ns);
 	if (!c->serves)
 		c->start_ns = c->now_ns;
 	c->serves = true;
-	c->search_visit = copier_want_visit(c);
+	c->search_visit = replicator_want_visit(c);
 }
 
-void lb_copier_set_leaving(struct lb_copier *c, bool leaving)
+void lb_replicator_set_leaving(struct lb_replicator *c, bool leaving)
 {
 	c->is_leaving = leaving || c->is_halted;
 	if (leaving)
-		c->leaving_visit = copier_want_visit(c);
-	copier_peers_tell(c);
+		c->leaving_visit = replicator_want_visit(c);
+	replicator_peers_tell(c);
 }
 
-void lb_copier_halt(struct lb_copier *c)
+void lb_replicator_halt(struct lb_replicator *c)
 {
 	c->is_halted = c->is_leaving = true;
-	copier_peers_tell(c);
+	replicator_peers_tell(c);
 }
 
-void lb_copier_visited(struct lb_copier *c)
+void lb_replicator_visited(struct lb_replicator *c)
 {
 	c->visits_done = c->visits_begun;
 }
@@ -113,16 +113,16 @@ void lb_copier_visited(struct lb_copier *c)
 /* --- the report ------------------------------------------------------------------------------- */
 
 /* The position in the report of the first peer in <set>, or -1. */
-static int copier_position(const struct lb_copier *c, uint32_t set)
+static int replicator_position(const struct lb_replicator *c, uint32_t set)
 {
 	return set ? __builtin_popcount(c->used & ((1u << __builtin_ctz(set)) - 1)) : -1;
 }
 
-static void copier_report_peers(const struct lb_copier *c, struct lb_copies_report *ret)
+static void replicator_report_peers(const struct lb_replicator *c, struct lb_copies_report *ret)
 {
 	ret->peers_count = 0;
-	copier_for_each_peer (i, c->used) {
-		const struct copier_peer *p = &c->peers[i];
+	replicator_for_each_peer (i, c->used) {
+		const struct replicator_peer *p = &c->peers[i];
 		struct lb_copies_peer_report *to = &ret->peers[ret->peers_count++];
 
 		*to = (struct lb_copies_peer_report){
@@ -137,11 +137,12 @@ static void copier_report_peers(const struct lb_copier *c, struct lb_copies_repo
 	}
 }
 
-static void copier_report_sources(const struct lb_copier *c, struct lb_copies_report *ret)
+static void replicator_report_sources(const struct lb_replicator *c, struct lb_copies_report *ret)
 {
 	ret->sources_count = 0;
 	lb_list_for_each (it, &c->sources) {
-		const struct copier_source *s = lb_container_of(it, struct copier_source, node);
+		const struct replicator_source *s =
+			lb_container_of(it, struct replicator_source, node);
 		struct lb_copies_source_report *to = &ret->sources[ret->sources_count];
 
 		if (!s->floats)
@@ -151,9 +152,9 @@ static void copier_report_sources(const struct lb_copier *c, struct lb_copies_re
 			.state = s->state,
 			.is_home = s->flags & LB_SOURCE_IS_HOME,
 			.is_contested = s->contested_ns &&
-					c->now_ns - s->contested_ns >= COPIER_MS(CONTESTED_MS),
-			.holder = copier_position(c, s->holders & c->reachable),
-			.home = copier_position(c, s->homes & c->reachable),
+					c->now_ns - s->contested_ns >= REPLICATOR_MS(CONTESTED_MS),
+			.holder = replicator_position(c, s->holders & c->reachable),
+			.home = replicator_position(c, s->homes & c->reachable),
 			.flows = s->flows,
 			.inherited = s->inherited,
 			.handed_over = s->handed_over,
@@ -162,9 +163,9 @@ static void copier_report_sources(const struct lb_copier *c, struct lb_copies_re
 	}
 }
 
-void lb_copier_report(const struct lb_copier *c, struct lb_copies_report *ret)
+void lb_replicator_report(const struct lb_replicator *c, struct lb_copies_report *ret)
 {
-	const struct copier_peer *heir = c->heir_id || c->flows ? c->heir : NULL;
+	const struct replicator_peer *heir = c->heir_id || c->flows ? c->heir : NULL;
 
 	memset(ret, 0, offsetof(struct lb_copies_report, peers));
 	memcpy(ret->heir, c->heir_name, sizeof(ret->heir));
@@ -182,17 +183,18 @@ void lb_copier_report(const struct lb_copier *c, struct lb_copies_report *ret)
 	ret->leaving = c->is_leaving;
 	ret->settled = c->is_leaving && c->visits_done >= c->leaving_visit &&
 		       (heir ? heir->flushed_visit >= c->leaving_visit : !c->flows);
-	ret->is_crowded = c->crowded_ns && c->now_ns - c->crowded_ns < COPIER_MS(CROWDED_MS);
+	ret->is_crowded = c->crowded_ns && c->now_ns - c->crowded_ns < REPLICATOR_MS(CROWDED_MS);
 	ret->totals = c->totals;
-	copier_report_peers(c, ret);
-	copier_report_sources(c, ret);
+	replicator_report_peers(c, ret);
+	replicator_report_sources(c, ret);
 }
 
 /* --- life ------------------------------------------------------------------------------------- */
 
-int lb_copier_new(struct lb_copier **ret, const struct lb_copier_params *params, int64_t now_ns)
+int lb_replicator_new(struct lb_replicator **ret, const struct lb_replicator_params *params,
+		      int64_t now_ns)
 {
-	LB_AUTO(lb_copier_free) struct lb_copier *c = calloc(1, sizeof(*c));
+	LB_AUTO(lb_replicator_free) struct lb_replicator *c = calloc(1, sizeof(*c));
 	int err;
 
 	if (!c)
@@ -203,7 +205,7 @@ int lb_copier_new(struct lb_copier **ret, const struct lb_copier_params *params,
 	c->now_ns = c->start_ns = c->beat_ns = c->review_ns = now_ns;
 	c->random = params->seed;
 	c->session = lb_random_next(&c->random);
-	c->search_visit = copier_want_visit(c);
+	c->search_visit = replicator_want_visit(c);
 	lb_list_init(&c->sources);
 	lb_list_init(&c->records);
 	lb_list_init(&c->todo);
@@ -213,20 +215,20 @@ int lb_copier_new(struct lb_copier **ret, const struct lb_copier_params *params,
 	return err;
 }
 
-static void copier_free_source(struct lb_hash_item *item)
+static void replicator_free_source(struct lb_hash_item *item)
 {
-	free(lb_container_of(item, struct copier_source, item));
+	free(lb_container_of(item, struct replicator_source, item));
 }
 
-void lb_copier_free(struct lb_copier **pc)
+void lb_replicator_free(struct lb_replicator **pc)
 {
-	struct lb_copier *c = LB_TAKE_PTR(*pc);
+	struct lb_replicator *c = LB_TAKE_PTR(*pc);
 
 	if (!c)
 		return;
-	copier_records_fini(c);
-	lb_hash_table_fini(&c->sources_by_addr, copier_free_source);
-	copier_for_each_peer (i, c->used)
-		copier_peer_fini(&c->peers[i]);
+	replicator_records_fini(c);
+	lb_hash_table_fini(&c->sources_by_addr, replicator_free_source);
+	replicator_for_each_peer (i, c->used)
+		replicator_peer_fini(&c->peers[i]);
 	free(c);
 }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The copier decides where copies go and which node owns a flow. It has one rule: a flow belongs to
- * the node that holds its source address. VRRP decides that, so there is no election.
+ * The replicator decides where copies go and which node owns a flow. It has one rule: a flow
+ * belongs to the node that holds its source address. VRRP decides that, so there is no election.
  *
  * Copies of a node's flows go to
  *  - its effective heir: the first node on the chain of heirs that answers and is not leaving, or
@@ -16,14 +16,14 @@
  * theirs to it.
  *
  * A node that gets a source first waits for the offers of the nodes that had it. When none has come
- * for LB_COPIER_OFFERS_MS, it inherits from its copies. Two nodes may then own a flow until one of
- * them loses the source, and offers it.
+ * for LB_REPLICATOR_OFFERS_MS, it inherits from its copies. Two nodes may then own a flow until one
+ * of them loses the source, and offers it.
  *
  * Deterministic: time, randomness, the network and the stores are arguments. Nodes exchange ages,
  * never times. One thread at a time.
  */
-#ifndef LB_COPIES_COPIER_H
-#define LB_COPIES_COPIER_H
+#ifndef LB_COPIES_REPLICATOR_H
+#define LB_COPIES_REPLICATOR_H
 
 #include <stddef.h>
 
@@ -31,29 +31,29 @@
 #include "cluster/member.h"
 #include "flow/copy.h"
 
-#define LB_COPIER_BEAT_MS     250u
-#define LB_COPIER_SILENT_MS   1500u
-#define LB_COPIER_OFFERS_MS   500u
-#define LB_COPIER_START_MS    10000u  /* the longest wait for peers and their copies */
-#define LB_COPIER_STRANDED_MS 30000u  /* a stranded copy expires */
-#define LB_COPIER_STALE_MS    120000u /* a copy that is not renewed expires */
-#define LB_COPIER_REVIEW_MS   5000u   /* expiry may be so late */
-#define LB_COPIER_BATCH_RATE  16000u  /* new datagrams a second, to all peers together */
-#define LB_COPIER_JOBS_MAX    1024u   /* that the stores have at a time */
+#define LB_REPLICATOR_BEAT_MS     250u
+#define LB_REPLICATOR_SILENT_MS   1500u
+#define LB_REPLICATOR_OFFERS_MS   500u
+#define LB_REPLICATOR_START_MS    10000u  /* the longest wait for peers and their copies */
+#define LB_REPLICATOR_STRANDED_MS 30000u  /* a stranded copy expires */
+#define LB_REPLICATOR_STALE_MS    120000u /* a copy that is not renewed expires */
+#define LB_REPLICATOR_REVIEW_MS   5000u   /* expiry may be so late */
+#define LB_REPLICATOR_BATCH_RATE  16000u  /* new datagrams a second, to all peers together */
+#define LB_REPLICATOR_JOBS_MAX    1024u   /* that the stores have at a time */
 
-struct lb_copier;
+struct lb_replicator;
 
 enum lb_copy_job { LB_COPY_JOB_NONE, LB_COPY_JOB_INHERIT, LB_COPY_JOB_FORGET };
 
 /* These must not call the functions below. */
-struct lb_copier_ops {
+struct lb_replicator_ops {
 	void (*send)(void *arg, uint64_t node, const uint8_t *bytes, size_t len);
 	bool (*has_address)(void *arg, const lb_mapped_ip addr);
 	/* Whether this node can do anything with copies of <kind>. */
 	bool (*takes)(void *arg, enum lb_copy_kind kind);
-	/* Has a store do a job. lb_copier_done() follows, unless this returns false. */
+	/* Has a store do a job. lb_replicator_done() follows, unless this returns false. */
 	bool (*begin_job)(void *arg, enum lb_copy_job job, const struct lb_copy *copy);
-	/* Has the stores put all their flows. lb_copier_visited() follows. */
+	/* Has the stores put all their flows. lb_replicator_visited() follows. */
 	void (*begin_visit)(void *arg);
 	/* <floats>: its flows are copied. <is_here>: this node holds it, and has its flows. */
 	void (*source_changed)(void *arg, const lb_mapped_ip addr, bool floats, bool is_here);
@@ -69,7 +69,7 @@ struct lb_copier_ops {
 	uint32_t (*reserve)(void *arg, uint32_t old, const struct lb_copy *copy);
 };
 
-struct lb_copier_params {
+struct lb_replicator_params {
 	uint64_t id;
 	uint64_t seed; /* random, not 0 */
 	uint32_t nodes_min;
@@ -80,51 +80,52 @@ struct lb_copier_params {
 	uint32_t room;
 	uint8_t adopted; /* a bit for each kind whose flows have come from the previous daemon */
 	bool takeover;
-	const struct lb_copier_ops *ops; /* not copied */
+	const struct lb_replicator_ops *ops; /* not copied */
 	void *arg;
 };
 
 /* Returns 0 or -errno. */
-int lb_copier_new(struct lb_copier **ret, const struct lb_copier_params *params, int64_t now_ns);
-void lb_copier_free(struct lb_copier **c);
+int lb_replicator_new(struct lb_replicator **ret, const struct lb_replicator_params *params,
+		      int64_t now_ns);
+void lb_replicator_free(struct lb_replicator **c);
 
 /*
  * Does what is due, and returns when to call it again at the latest. Also call it soon after the
  * functions below.
  */
-int64_t lb_copier_run(struct lb_copier *c, int64_t now_ns);
-void lb_copier_report(const struct lb_copier *c, struct lb_copies_report *ret);
+int64_t lb_replicator_run(struct lb_replicator *c, int64_t now_ns);
+void lb_replicator_report(const struct lb_replicator *c, struct lb_copies_report *ret);
 /* Whether all peers that answer have got all that this node has to say. */
-bool lb_copier_is_quiet(const struct lb_copier *c);
+bool lb_replicator_is_quiet(const struct lb_replicator *c);
 
 /* --- this node -------------------------------------------------------------------------------- */
 
 /* <heir> is a name, or NULL. Returns how many of the <count> sources have found no room. */
-size_t lb_copier_configure(struct lb_copier *c, const char *heir, const lb_mapped_ip *sources,
-			   size_t count);
+size_t lb_replicator_configure(struct lb_replicator *c, const char *heir,
+			       const lb_mapped_ip *sources, size_t count);
 /* ops->has_address() may have other answers now. */
-void lb_copier_addresses_changed(struct lb_copier *c);
+void lb_replicator_addresses_changed(struct lb_replicator *c);
 /* The stores have all their flows, and can be visited. */
-void lb_copier_serve(struct lb_copier *c, int64_t now_ns);
-void lb_copier_set_leaving(struct lb_copier *c, bool leaving);
+void lb_replicator_serve(struct lb_replicator *c, int64_t now_ns);
+void lb_replicator_set_leaving(struct lb_replicator *c, bool leaving);
 /* The stores are about to end. The node is leaving, and inherits nothing any more. */
-void lb_copier_halt(struct lb_copier *c);
+void lb_replicator_halt(struct lb_replicator *c);
 
 /* --- the stores, in the order in which things have happened there ----------------------------- */
 
-void lb_copier_put(struct lb_copier *c, int64_t now_ns, const struct lb_copy *copy);
-void lb_copier_end(struct lb_copier *c, int64_t now_ns, uint64_t id, bool by_peers);
+void lb_replicator_put(struct lb_replicator *c, int64_t now_ns, const struct lb_copy *copy);
+void lb_replicator_end(struct lb_replicator *c, int64_t now_ns, uint64_t id, bool by_peers);
 /* <result> is that of the store's function, and not -EXDEV. */
-void lb_copier_done(struct lb_copier *c, int64_t now_ns, uint64_t id, int result);
-void lb_copier_visited(struct lb_copier *c);
+void lb_replicator_done(struct lb_replicator *c, int64_t now_ns, uint64_t id, int result);
+void lb_replicator_visited(struct lb_replicator *c);
 
 /* --- the cluster; these call none of the ops -------------------------------------------------- */
 
 /* Call this at each change of a member, and now and then for all members. */
-void lb_copier_member(struct lb_copier *c, int64_t now_ns, uint64_t id, const char *name,
-		      enum lb_member_state state);
-void lb_copier_member_forgotten(struct lb_copier *c, uint64_t id);
-void lb_copier_receive(struct lb_copier *c, int64_t now_ns, uint64_t from, const uint8_t *bytes,
-		       size_t len);
+void lb_replicator_member(struct lb_replicator *c, int64_t now_ns, uint64_t id, const char *name,
+			  enum lb_member_state state);
+void lb_replicator_member_forgotten(struct lb_replicator *c, uint64_t id);
+void lb_replicator_receive(struct lb_replicator *c, int64_t now_ns, uint64_t from,
+			   const uint8_t *bytes, size_t len);
 
 #endif

@@ -1,16 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* What a copier sends to each peer, and which function handles what it receives. */
+/* What a replicator sends to each peer, and which function handles what it receives. */
 #include <sys/param.h>
 
 #include "base/array.h"
-#include "cluster/copies/copier_state.h"
+#include "cluster/copies/replicator_state.h"
 
 /*
  * All peers together may have so many datagrams under way to a node. They fit into the socket's
  * buffer with the default of net.core.rmem_max.
  */
 #define UNDER_WAY_MAX 128u
-#define BATCH_NS      (1000000000 / LB_COPIER_BATCH_RATE)
+#define BATCH_NS      (1000000000 / LB_REPLICATOR_BATCH_RATE)
 #define BURST_MS      10
 /* Records that one run looks at for one peer. */
 #define LOOKS_MAX    32768u
@@ -18,7 +18,8 @@
 
 /* --- in --------------------------------------------------------------------------------------- */
 
-static void stream_forget_sent(struct lb_copier *c, struct copier_record *r, struct copier_peer *p)
+static void stream_forget_sent(struct lb_replicator *c, struct replicator_record *r,
+			       struct replicator_peer *p)
 {
 	if (r->state != RECORD_OWN)
 		return;
@@ -28,49 +29,51 @@ static void stream_forget_sent(struct lb_copier *c, struct copier_record *r, str
 }
 
 /* The peer has adopted its flows, and has not sent this one again. So it has ended meanwhile. */
-static void stream_drop_former(struct lb_copier *c, struct copier_record *r, struct copier_peer *p)
+static void stream_drop_former(struct lb_replicator *c, struct replicator_record *r,
+			       struct replicator_peer *p)
 {
 	if (r->former & p->bit)
-		copier_owner_release(c, r, p);
+		replicator_owner_release(c, r, p);
 }
 
-static void stream_hear_source(struct lb_copier *c, const struct copier_peer *p,
+static void stream_hear_source(struct lb_replicator *c, const struct replicator_peer *p,
 			       const struct lb_copy_message *m)
 {
-	struct copier_source *s =
-		m->flags ? copier_source_get(c, m->source) : copier_source_find(c, m->source);
+	struct replicator_source *s = m->flags ? replicator_source_get(c, m->source)
+					       : replicator_source_find(c, m->source);
 
 	if (s)
 		s->heard[p->index] = m->flags;
 }
 
-static void stream_hear(struct lb_copier *c, struct copier_peer *p, const struct lb_copy_message *m)
+static void stream_hear(struct lb_replicator *c, struct replicator_peer *p,
+			const struct lb_copy_message *m)
 {
 	if (m->type == LB_SAY_SOURCE) {
 		stream_hear_source(c, p, m);
 	} else if (m->type == LB_SAY_NODE) {
-		copier_peer_hear_node(c, p, m);
+		replicator_peer_hear_node(c, p, m);
 		/* The next messages depend on who is reachable, and on which sources float. */
-		copier_peers_plan(c);
-		copier_sources_plan(c);
+		replicator_peers_plan(c);
+		replicator_sources_plan(c);
 	} else if (!p->stream.is_greeted) {
 		c->totals.malformed++;
 	} else if (m->type == LB_SAY_ALL_SENT) {
 		p->stream.has_all = true;
-		copier_records_each(c, p, stream_drop_former);
+		replicator_records_each(c, p, stream_drop_former);
 	} else if (m->type == LB_SAY_RESEND) {
-		copier_records_each(c, p, stream_forget_sent);
-		copier_records_repeat(c, p->bit);
+		replicator_records_each(c, p, stream_forget_sent);
+		replicator_records_repeat(c, p->bit);
 	} else {
-		copier_owner_hear(c, p, m);
+		replicator_owner_hear(c, p, m);
 	}
 }
 
 /* <m> is a message of ours that the peer has got. */
-static void stream_hear_ack(struct lb_copier *c, struct copier_peer *p,
+static void stream_hear_ack(struct lb_replicator *c, struct replicator_peer *p,
 			    const struct lb_copy_message *m)
 {
-	struct copier_record *r = m->id ? copier_record_find(c, m->id) : NULL;
+	struct replicator_record *r = m->id ? replicator_record_find(c, m->id) : NULL;
 
 	if (r && m->type == LB_SAY_WITHDRAW)
 		r->withdrawn &= ~p->bit;
@@ -79,17 +82,17 @@ static void stream_hear_ack(struct lb_copier *c, struct copier_peer *p,
 	if (m->type == LB_SAY_COPY && r->state == RECORD_OWN) {
 		r->acked |= p->bit;
 		if (r->known & ~r->source->targets & c->reachable)
-			copier_record_repeat(c, r);
+			replicator_record_repeat(c, r);
 	} else if (m->type == LB_SAY_END && r->state > RECORD_VOID && r->sent & p->bit) {
 		r->known &= ~p->bit;
 		r->since_ns = c->now_ns;
 	}
-	copier_settle(c, r);
+	replicator_settle(c, r);
 }
 
 /* Calls <fn> for each message of <b>, and frees <b>. Returns false for NULL. */
-static bool stream_read(struct lb_copier *c, struct copier_peer *p, struct lb_copy_batch *b,
-			void (*fn)(struct lb_copier *c, struct copier_peer *p,
+static bool stream_read(struct lb_replicator *c, struct replicator_peer *p, struct lb_copy_batch *b,
+			void (*fn)(struct lb_replicator *c, struct replicator_peer *p,
 				   const struct lb_copy_message *m))
 {
 	struct lb_copy_reader reader;
@@ -104,10 +107,10 @@ static bool stream_read(struct lb_copier *c, struct copier_peer *p, struct lb_co
 	return true;
 }
 
-void copier_streams_read(struct lb_copier *c)
+void replicator_streams_read(struct lb_replicator *c)
 {
-	copier_for_each_peer (i, c->used) {
-		struct copier_peer *p = &c->peers[i];
+	replicator_for_each_peer (i, c->used) {
+		struct replicator_peer *p = &c->peers[i];
 
 		/* The acknowledgement of a copy must not undo its refusal. */
 		while (stream_read(c, p, lb_copy_link_take_acked(&p->link), stream_hear_ack))
@@ -119,14 +122,14 @@ void copier_streams_read(struct lb_copier *c)
 
 /* --- what a peer lacks of a record ------------------------------------------------------------ */
 
-static struct lb_copy_message stream_about_own(const struct copier_record *r,
-					       const struct copier_peer *p)
+static struct lb_copy_message stream_about_own(const struct replicator_record *r,
+					       const struct replicator_peer *p)
 {
-	const struct copier_source *s = r->source;
+	const struct replicator_source *s = r->source;
 	bool is_offered = r->offered_to == p->index + 1;
 	uint8_t flags = r->ended_by == p->index + 1 ? LB_COPY_IS_ALIVE : 0;
 
-	if (s->taker == p && copier_kind_is_flow(r->kind)) {
+	if (s->taker == p && replicator_kind_is_flow(r->kind)) {
 		/* The visit is about to renew an older copy. */
 		if (is_offered || (s->visit && r->since_ns <= s->taker_ns))
 			return (struct lb_copy_message){};
@@ -142,16 +145,17 @@ static struct lb_copy_message stream_about_own(const struct copier_record *r,
 }
 
 /* After a partition, an owner that is silent may just not have been heard again yet. */
-static bool stream_offers_stranded(const struct lb_copier *c, const struct copier_record *r,
-				   const struct copier_peer *p)
+static bool stream_offers_stranded(const struct lb_replicator *c, const struct replicator_record *r,
+				   const struct replicator_peer *p)
 {
 	return r->is_stranded && r->source->taker == p && r->offered_to != p->index + 1 &&
 	       (c->steady & p->bit || !(r->owners | r->former));
 }
 
 /* Returns type and flags of the next message about <r>; type 0: there is none. */
-static struct lb_copy_message stream_about(const struct lb_copier *c, const struct copier_record *r,
-					   const struct copier_peer *p)
+static struct lb_copy_message stream_about(const struct lb_replicator *c,
+					   const struct replicator_record *r,
+					   const struct replicator_peer *p)
 {
 	if (r->givers & p->bit && r->state == RECORD_OWN && !r->offer)
 		return (struct lb_copy_message){LB_SAY_TAKEN};
@@ -168,8 +172,8 @@ static struct lb_copy_message stream_about(const struct lb_copier *c, const stru
 	return (struct lb_copy_message){};
 }
 
-static void stream_note_sent(struct lb_copier *c, struct copier_record *r,
-			     const struct copier_peer *p, const struct lb_copy_message *m)
+static void stream_note_sent(struct lb_replicator *c, struct replicator_record *r,
+			     const struct replicator_peer *p, const struct lb_copy_message *m)
 {
 	if (m->type == LB_SAY_COPY && m->flags & LB_COPY_IS_OFFER)
 		r->offered_to = (uint8_t)(p->index + 1);
@@ -190,7 +194,7 @@ static void stream_note_sent(struct lb_copier *c, struct copier_record *r,
 	} else if (r->kind == LB_COPY_STICKY) {
 		/* A new heir is sent all sticky clients anew, so no record has to stay. */
 		r->is_in_store = false;
-		copier_owner_void(r);
+		replicator_owner_void(r);
 	} else if (r->state != RECORD_COPY) {
 		r->known |= p->bit;
 		r->sent |= p->bit;
@@ -198,16 +202,16 @@ static void stream_note_sent(struct lb_copier *c, struct copier_record *r,
 }
 
 /* Writes all that <p> lacks of its next record, and moves on. False: <w> is full. */
-static bool stream_write_record(struct lb_copier *c, struct copier_peer *p,
+static bool stream_write_record(struct lb_replicator *c, struct replicator_peer *p,
 				struct lb_copy_writer *w)
 {
-	struct copier_record *r = lb_container_of(p->next, struct copier_record, node);
+	struct replicator_record *r = lb_container_of(p->next, struct replicator_record, node);
 	struct lb_copy_message m;
 	size_t len = w->len;
 	struct lb_copy copy;
 
 	while ((m = stream_about(c, r, p)).type) {
-		m.id = copier_record_id(r);
+		m.id = replicator_record_id(r);
 		m.stamp = m.type == LB_SAY_TAKEN ? p->stream.stamp : c->stamp;
 		m.ended_ns = r->event_ns;
 		m.copy = &copy;
@@ -220,19 +224,20 @@ static bool stream_write_record(struct lb_copier *c, struct copier_peer *p,
 	if (!m.type)
 		p->next = r->node.next;
 	if (w->len != len)
-		copier_settle(c, r);
+		replicator_settle(c, r);
 	return !m.type;
 }
 
 /* --- out -------------------------------------------------------------------------------------- */
 
-void copier_stream_refuse(struct copier_peer *p, uint64_t id)
+void replicator_stream_refuse(struct replicator_peer *p, uint64_t id)
 {
 	if (p->stream.refusals_count < REFUSALS_MAX)
 		(void)LB_ARRAY_APPEND(p->stream.refusals, p->stream.refusals_count, id);
 }
 
-static bool stream_write_state(struct lb_copier *c, struct copier_peer *p, struct lb_copy_writer *w)
+static bool stream_write_state(struct lb_replicator *c, struct replicator_peer *p,
+			       struct lb_copy_writer *w)
 {
 	const struct lb_copy_message node = {
 		.type = LB_SAY_NODE,
@@ -243,7 +248,7 @@ static bool stream_write_state(struct lb_copier *c, struct copier_peer *p, struc
 	};
 
 	lb_list_for_each (it, &c->sources) {
-		struct copier_source *s = lb_container_of(it, struct copier_source, node);
+		struct replicator_source *s = lb_container_of(it, struct replicator_source, node);
 		struct lb_copy_message m = {LB_SAY_SOURCE, s->flags};
 
 		if (s->told[p->index] == s->flags)
@@ -256,7 +261,7 @@ static bool stream_write_state(struct lb_copier *c, struct copier_peer *p, struc
 	return p->stream.knows_state = lb_copy_message_write(w, &node);
 }
 
-static bool stream_write_refusals(struct copier_stream *s, struct lb_copy_writer *w)
+static bool stream_write_refusals(struct replicator_stream *s, struct lb_copy_writer *w)
 {
 	for (; s->refusals_count; s->refusals_count--)
 		if (!lb_copy_message_write(
@@ -266,17 +271,17 @@ static bool stream_write_refusals(struct copier_stream *s, struct lb_copy_writer
 	return true;
 }
 
-static bool stream_is_open(const struct lb_copier *c, const struct copier_peer *p)
+static bool stream_is_open(const struct lb_replicator *c, const struct replicator_peer *p)
 {
 	return p->stream.is_greeted && c->reachable & p->bit;
 }
 
-static bool stream_owes_all_sent(const struct lb_copier *c, const struct copier_peer *p)
+static bool stream_owes_all_sent(const struct lb_replicator *c, const struct replicator_peer *p)
 {
 	return !p->stream.knows_all && c->visits_done == c->visits_wanted;
 }
 
-static bool stream_has_news(const struct lb_copier *c, const struct copier_peer *p)
+static bool stream_has_news(const struct lb_replicator *c, const struct replicator_peer *p)
 {
 	if (!p->link.is_up || !p->is_member)
 		return false;
@@ -285,8 +290,8 @@ static bool stream_has_news(const struct lb_copier *c, const struct copier_peer 
 					 p->stream.refusals_count || stream_owes_all_sent(c, p)));
 }
 
-static void stream_fill(struct lb_copier *c, struct copier_peer *p, struct lb_copy_writer *w,
-			uint32_t *looks)
+static void stream_fill(struct lb_replicator *c, struct replicator_peer *p,
+			struct lb_copy_writer *w, uint32_t *looks)
 {
 	if ((!p->stream.knows_state && !stream_write_state(c, p, w)) || !stream_is_open(c, p))
 		return;
@@ -303,7 +308,7 @@ static void stream_fill(struct lb_copier *c, struct copier_peer *p, struct lb_co
 			lb_copy_message_write(w, &(struct lb_copy_message){LB_SAY_ALL_SENT});
 }
 
-static void stream_add_batches(struct lb_copier *c, struct copier_peer *p, uint32_t window)
+static void stream_add_batches(struct lb_replicator *c, struct replicator_peer *p, uint32_t window)
 {
 	uint32_t looks = 0;
 
@@ -321,16 +326,16 @@ static void stream_add_batches(struct lb_copier *c, struct copier_peer *p, uint3
 		if (!w.len)
 			return;
 		lb_copy_link_add(&p->link, LB_TAKE_PTR(b), &w);
-		c->send_ns = MAX(c->send_ns, c->now_ns - COPIER_MS(BURST_MS)) + BATCH_NS;
+		c->send_ns = MAX(c->send_ns, c->now_ns - REPLICATOR_MS(BURST_MS)) + BATCH_NS;
 	}
 }
 
-bool copier_stream_is_quiet(const struct lb_copier *c, const struct copier_peer *p)
+bool replicator_stream_is_quiet(const struct lb_replicator *c, const struct replicator_peer *p)
 {
 	return stream_is_open(c, p) && !stream_has_news(c, p) && !lb_copy_link_under_way(&p->link);
 }
 
-static void stream_write(struct lb_copier *c, struct copier_peer *p, uint32_t window)
+static void stream_write(struct lb_replicator *c, struct replicator_peer *p, uint32_t window)
 {
 	uint8_t datagram[LB_COPY_DATAGRAM_BYTES];
 	size_t len;
@@ -338,13 +343,13 @@ static void stream_write(struct lb_copier *c, struct copier_peer *p, uint32_t wi
 	stream_add_batches(c, p, window);
 	while (p->is_member && (len = lb_copy_link_send(&p->link, c->now_ns, datagram)))
 		c->ops->send(c->arg, p->id, datagram, len);
-	if (copier_stream_is_quiet(c, p))
+	if (replicator_stream_is_quiet(c, p))
 		p->flushed_visit = c->visits_done;
 	else
 		c->is_busy |= (bool)(c->reachable & p->bit);
 }
 
-void copier_streams_write(struct lb_copier *c)
+void replicator_streams_write(struct lb_replicator *c)
 {
 	uint32_t peers = (uint32_t)__builtin_popcount(c->used);
 	uint32_t window = MIN(LB_COPY_LINK_WINDOW, UNDER_WAY_MAX / MAX(peers, 1));
@@ -352,12 +357,12 @@ void copier_streams_write(struct lb_copier *c)
 	uint32_t late = (1u << c->first_sender++ % LB_COPIES_PEERS_MAX) - 1;
 
 	if (c->now_ns >= c->beat_ns) {
-		c->beat_ns = c->now_ns + COPIER_MS(LB_COPIER_BEAT_MS);
-		copier_for_each_peer (i, c->used)
+		c->beat_ns = c->now_ns + REPLICATOR_MS(LB_REPLICATOR_BEAT_MS);
+		replicator_for_each_peer (i, c->used)
 			c->peers[i].link.owes_ack = true;
 	}
-	copier_for_each_peer (i, c->used & ~late)
+	replicator_for_each_peer (i, c->used & ~late)
 		stream_write(c, &c->peers[i], window);
-	copier_for_each_peer (i, c->used & late)
+	replicator_for_each_peer (i, c->used & late)
 		stream_write(c, &c->peers[i], window);
 }
