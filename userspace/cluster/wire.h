@@ -47,7 +47,7 @@ enum lb_wire_kind {
 enum lb_wire_section {
 	LB_WIRE_UPDATES = 1,   /* changes of members: struct lb_wire_update */
 	LB_WIRE_SHARES,        /* messages about shared limits (cluster/share) */
-	LB_WIRE_HEALTH,        /* results of health checks (cluster/opinion) */
+	LB_WIRE_HEALTH,        /* results of health checks (cluster/peer_health) */
 	LB_WIRE_PASSING,       /* how to pass packets to the sender (passing/) */
 	LB_WIRE_CONVERSATIONS, /* which UDP flows the sender has (passing/) */
 	LB_WIRE_COPIES,        /* copies of flows (copies/) */

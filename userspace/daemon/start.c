@@ -589,8 +589,8 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	lb_service_set_limits(s);
 	err = start_run_workers(start);
 	if (!err)
-		err = lb_backends_start(s->backends, s->same_host, lb_cluster_opinions(s->cluster),
-					&s->limits.stores);
+		err = lb_backends_start(s->backends, s->same_host,
+					lb_cluster_peer_health(s->cluster), &s->limits.stores);
 	if (!err)
 		err = start_open_admin(start);
 	/* Our copies would go on taking clients after the other daemon has emptied the backlogs. */

@@ -33,7 +33,7 @@ struct lb_cluster {
 	struct lb_loop *loop;
 	struct lb_gossip *gossip;
 	struct lb_limits *limits;
-	struct lb_opinions *opinions;
+	struct lb_peer_health *peer_health;
 	struct lb_gossip_listener shares, health;
 	uint64_t id;
 	struct lb_thread thread;
@@ -47,7 +47,7 @@ struct lb_cluster {
 	char host[256];
 	struct lb_addr *peers; /* addresses that were found in this round */
 	size_t peers_count;
-	struct lb_timer tick; /* next step of <limits> and <opinions> */
+	struct lb_timer tick; /* next step of <limits> and <peer_health> */
 	struct lb_timer leave;
 	/* how often <leave> has checked whether all nodes know that this one leaves */
 	uint32_t looks;
@@ -66,9 +66,9 @@ static void cluster_count_member(struct lb_cluster *c, const struct lb_member_vi
 	int err = 0;
 
 	if (event == LB_MEMBER_JOINED)
-		err = lb_opinions_join(c->opinions, m->id, m->name);
+		err = lb_peer_health_join(c->peer_health, m->id, m->name);
 	else if (event == LB_MEMBER_DIED || event == LB_MEMBER_WENT)
-		lb_opinions_leave(c->opinions, m->id);
+		lb_peer_health_leave(c->peer_health, m->id);
 	if (event == LB_MEMBER_JOINED && !err)
 		err = lb_limits_join(c->limits, m->id, cluster_now_us());
 	else if (event == LB_MEMBER_DIED)
@@ -100,7 +100,7 @@ static void cluster_receive_health(struct lb_gossip_listener *l, uint64_t id, co
 {
 	struct lb_cluster *c = lb_container_of(l, struct lb_cluster, health);
 
-	lb_opinions_receive(c->opinions, id, bytes, len, lb_clock_ms());
+	lb_peer_health_receive(c->peer_health, id, bytes, len, lb_clock_ms());
 }
 
 static void cluster_send_health(void *arg, uint64_t id, const uint8_t *bytes, size_t len)
@@ -115,7 +115,7 @@ static void cluster_on_tick(struct lb_timer *t)
 	struct lb_cluster *c = lb_container_of(t, struct lb_cluster, tick);
 
 	lb_limits_tick(c->limits, cluster_now_us(), cluster_send_shares, c);
-	lb_opinions_tick(c->opinions, lb_clock_ms(), cluster_send_health, c);
+	lb_peer_health_tick(c->peer_health, lb_clock_ms(), cluster_send_health, c);
 	lb_timer_start(c->loop, t, LB_SHARE_TICK_MS);
 }
 
@@ -158,7 +158,7 @@ static int cluster_open_limits(struct lb_cluster *c, const char *name)
 	if (getrandom(&p.session, sizeof(p.session), 0) != sizeof(p.session))
 		return -errno;
 	lb_timer_init(&c->tick, cluster_on_tick);
-	err = lb_opinions_new(&c->opinions, p.self, p.section_max);
+	err = lb_peer_health_new(&c->peer_health, p.self, p.section_max);
 	return err ? err : lb_limits_new(&c->limits, &p, cluster_now_us());
 }
 
@@ -491,7 +491,7 @@ void lb_cluster_close(struct lb_cluster **pc)
 	lb_resolve_cancel(&c->lookup);
 	lb_gossip_close(&c->gossip);
 	lb_limits_free(&c->limits);
-	lb_opinions_free(&c->opinions);
+	lb_peer_health_free(&c->peer_health);
 	lb_loop_free(c->loop);
 	free(c->peers);
 	free(c);
@@ -517,9 +517,9 @@ uint64_t lb_cluster_id(const struct lb_cluster *c)
 	return c->id;
 }
 
-struct lb_opinions *lb_cluster_opinions(const struct lb_cluster *c)
+struct lb_peer_health *lb_cluster_peer_health(const struct lb_cluster *c)
 {
-	return c ? c->opinions : NULL;
+	return c ? c->peer_health : NULL;
 }
 
 struct lb_limits *lb_cluster_limits(const struct lb_cluster *c)

@@ -10,7 +10,7 @@
 
 #include "cluster/gossip.h"
 #include "cluster/limits.h"
-#include "cluster/opinion.h"
+#include "cluster/peer_health.h"
 #include "config/config.h"
 
 struct lb_cluster;
@@ -56,7 +56,7 @@ uint64_t lb_cluster_id(const struct lb_cluster *c);
 /* Returns NULL when <c> is NULL. */
 struct lb_limits *lb_cluster_limits(const struct lb_cluster *c);
 /* Returns NULL when <c> is NULL. */
-struct lb_opinions *lb_cluster_opinions(const struct lb_cluster *c);
+struct lb_peer_health *lb_cluster_peer_health(const struct lb_cluster *c);
 /* Returns how many nodes there should be at least, by <config>. */
 uint32_t lb_cluster_nodes_min(const struct lb_cluster_config *config);
 

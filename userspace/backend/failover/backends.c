@@ -205,11 +205,11 @@ static void backends_on_failed(void *arg, const struct lb_rule *rule, struct lb_
 }
 
 int lb_backends_start(struct lb_backends *b, struct lb_same_host *same_host,
-		      struct lb_opinions *opinions, const struct lb_flow_stores *stores)
+		      struct lb_peer_health *peer_health, const struct lb_flow_stores *stores)
 {
 	struct lb_health_opts opts = {
 		.loop = b->env.loop,
-		.opinions = opinions,
+		.peer_health = peer_health,
 		.failed = backends_on_failed,
 		.arg = b,
 	};

@@ -12,7 +12,7 @@
 #include "worker.h"
 
 struct lb_backends;
-struct lb_opinions;
+struct lb_peer_health;
 struct lb_backend_set;
 struct lb_same_host;
 
@@ -71,11 +71,11 @@ void lb_backends_call(struct lb_backends *b, void (*fn)(void *arg), void *arg);
 
 /*
  * Starts the watching thread. The workers run already. <same_host>: NULL when same_host_bypass is
- * not in service. <opinions>: what other nodes know of backends; NULL without a cluster. Returns 0,
- * or -errno after a message.
+ * not in service. <peer_health>: what other nodes know of backends; NULL without a cluster. Returns
+ * 0, or -errno after a message.
  */
 int lb_backends_start(struct lb_backends *b, struct lb_same_host *same_host,
-		      struct lb_opinions *opinions, const struct lb_flow_stores *stores);
+		      struct lb_peer_health *peer_health, const struct lb_flow_stores *stores);
 /*
  * Begins the health checks. In a takeover, call this when the state of the previous daemon has been
  * read: a first result would decide alone, and reset flows that this state protects.

@@ -29,7 +29,10 @@
 #define SLOW_STEPS   20u
 #define SLOW_STEP_MS 50u
 
-/* --- other nodes (cluster/opinion) ------------------------------------------------------------ */
+/*
+ * --- other nodes (cluster/peer_health)
+ * ------------------------------------------------------------
+ */
 
 static struct lb_check_target health_target_of(const struct watched *w)
 {
@@ -138,7 +141,7 @@ static bool health_asks_own_host(const struct watched *w)
 static void health_end_sharing(struct watched *w)
 {
 	if (w->shared)
-		lb_opinions_unwatch(w->health->opts.opinions, w->subject);
+		lb_peer_health_unwatch(w->health->opts.peer_health, w->subject);
 	w->shared = false;
 }
 
@@ -151,24 +154,25 @@ static void health_renew_sharing(struct watched *w)
 	const struct lb_health_check_config *check = &w->rule->config->health_check;
 
 	health_end_sharing(w);
-	if (!w->check || !check->share || !w->health->opts.opinions || health_asks_own_host(w) ||
+	if (!w->check || !check->share || !w->health->opts.peer_health || health_asks_own_host(w) ||
 	    health_name_subject(w, &w->subject))
 		return;
-	w->shared =
-		!lb_opinions_watch(w->health->opts.opinions, w->subject, health_fresh_ms(w, true));
+	w->shared = !lb_peer_health_watch(w->health->opts.peer_health, w->subject,
+					  health_fresh_ms(w, true));
 }
 
 static bool health_on_vouched(void *watcher, bool up, uint64_t *until_ms)
 {
 	const struct watched *w = watcher;
-	struct lb_opinion opinion;
+	struct lb_peer_result result;
 
 	if (w->shared)
-		lb_opinions_keep(w->health->opts.opinions, w->subject, health_fresh_ms(w, up));
-	if (!w->shared || !lb_opinions_vouch(w->health->opts.opinions, w->subject, up,
-					     health_now_ms(w), &opinion))
+		lb_peer_health_keep(w->health->opts.peer_health, w->subject,
+				    health_fresh_ms(w, up));
+	if (!w->shared || !lb_peer_health_vouch(w->health->opts.peer_health, w->subject, up,
+						health_now_ms(w), &result))
 		return false;
-	*until_ms = opinion.until_ms;
+	*until_ms = result.until_ms;
 	return true;
 }
 
@@ -188,7 +192,8 @@ static void health_on_answered(void *watcher, const char *cause)
 	const struct watched *w = watcher;
 
 	if (w->shared)
-		lb_opinions_note(w->health->opts.opinions, w->subject, cause, health_now_ms(w));
+		lb_peer_health_note(w->health->opts.peer_health, w->subject, cause,
+				    health_now_ms(w));
 	if (cause)
 		lb_health_tell_sign(w, LB_HEALTH_SIGN_CHECK);
 }
@@ -226,16 +231,16 @@ static void health_on_heard(void *arg)
 const char *lb_health_source(const struct lb_backend *b, char node[LB_WIRE_NAME_MAX])
 {
 	const struct watched *w = b->watch;
-	struct lb_opinion opinion;
+	struct lb_peer_result result;
 	bool up;
 
 	if (!w || w->away || !w->check || !lb_health_check_known(w->check, &up))
 		return NULL;
 	if (!w->shared || !lb_health_check_trusts(w->check) ||
-	    !lb_opinions_vouch(w->health->opts.opinions, w->subject, up, health_now_ms(w),
-			       &opinion))
+	    !lb_peer_health_vouch(w->health->opts.peer_health, w->subject, up, health_now_ms(w),
+				  &result))
 		return "own";
-	memcpy(node, opinion.node, LB_WIRE_NAME_MAX);
+	memcpy(node, result.node, LB_WIRE_NAME_MAX);
 	return node;
 }
 
@@ -689,8 +694,8 @@ int lb_health_new(struct lb_health_service **ret, const struct lb_health_opts *o
 	if (err)
 		return err;
 	lb_health_checks_hold(h->checks);
-	if (h->opts.opinions)
-		lb_opinions_listen(h->opts.opinions, health_on_heard, h);
+	if (h->opts.peer_health)
+		lb_peer_health_listen(h->opts.peer_health, health_on_heard, h);
 	*ret = LB_TAKE_PTR(h);
 	return 0;
 }

@@ -9,7 +9,7 @@
 #define LB_FAILOVER_HEALTH_H
 
 #include "backend/failover/resets.h"
-#include "cluster/opinion.h"
+#include "cluster/peer_health.h"
 #include "tcp/session/env.h"
 
 struct lb_health_service;
@@ -25,7 +25,7 @@ struct lb_health_opts {
 	struct lb_loop *loop;
 	struct lb_resets *resets;
 	/* what other nodes know of backends; NULL: there is no cluster */
-	struct lb_opinions *opinions;
+	struct lb_peer_health *peer_health;
 	/*
 	 * Called when <b> of <rule> shows signs of having failed. Must not change the pool. NULL:
 	 * nobody is told.

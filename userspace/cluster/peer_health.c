@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See opinion.h. This file must never decide the state of a backend, only whether other nodes agree
- * with it.
+ * See peer_health.h. This file must never decide the state of a backend, only whether other nodes
+ * agree with it.
  */
-#include "cluster/opinion.h"
+#include "cluster/peer_health.h"
 
 #include <errno.h>
 #include <pthread.h>
@@ -33,7 +33,7 @@ struct rumour {
 struct subject {
 	uint64_t id, fresh_ms;
 	uint32_t holders;
-	struct rumour rumours[LB_OPINION_CHECKERS];
+	struct rumour rumours[LB_PEER_HEALTH_CHECKERS];
 	/*
 	 * Last result of this node's own checks, and whether it still has to be sent to the other
 	 * nodes.
@@ -44,7 +44,7 @@ struct subject {
 	bool outdated; /* a checker has found another cause since */
 };
 
-struct lb_opinions {
+struct lb_peer_health {
 	pthread_mutex_t lock; /* protects all members below */
 	uint64_t self;
 	size_t section_max;
@@ -57,11 +57,11 @@ struct lb_opinions {
 	uint32_t next; /* index of the first subject in the next message */
 };
 
-int lb_opinions_new(struct lb_opinions **ret, uint64_t self, size_t section_max)
+int lb_peer_health_new(struct lb_peer_health **ret, uint64_t self, size_t section_max)
 {
-	struct lb_opinions *o;
+	struct lb_peer_health *o;
 
-	if (section_max < LB_OPINION_BYTES || section_max > LB_WIRE_PLAIN_MAX)
+	if (section_max < LB_PEER_HEALTH_BYTES || section_max > LB_WIRE_PLAIN_MAX)
 		return -EINVAL;
 	o = calloc(1, sizeof(*o));
 	if (!o)
@@ -73,9 +73,9 @@ int lb_opinions_new(struct lb_opinions **ret, uint64_t self, size_t section_max)
 	return 0;
 }
 
-void lb_opinions_free(struct lb_opinions **po)
+void lb_peer_health_free(struct lb_peer_health **po)
 {
-	struct lb_opinions *o = *po;
+	struct lb_peer_health *o = *po;
 
 	if (!o)
 		return;
@@ -86,7 +86,7 @@ void lb_opinions_free(struct lb_opinions **po)
 	free(o);
 }
 
-void lb_opinions_listen(struct lb_opinions *o, void (*heard)(void *arg), void *arg)
+void lb_peer_health_listen(struct lb_peer_health *o, void (*heard)(void *arg), void *arg)
 {
 	pthread_mutex_lock(&o->lock);
 	o->heard = heard;
@@ -96,7 +96,7 @@ void lb_opinions_listen(struct lb_opinions *o, void (*heard)(void *arg), void *a
 
 /* --- nodes ------------------------------------------------------------------------------------ */
 
-static struct node *opinion_find_node(struct lb_opinions *o, uint64_t id)
+static struct node *peer_health_find_node(struct lb_peer_health *o, uint64_t id)
 {
 	for (uint32_t i = 0; i < o->nodes_count; i++)
 		if (o->nodes[i].id == id)
@@ -104,28 +104,28 @@ static struct node *opinion_find_node(struct lb_opinions *o, uint64_t id)
 	return NULL;
 }
 
-static bool opinion_are_few(const struct lb_opinions *o)
+static bool peer_health_are_few(const struct lb_peer_health *o)
 {
-	return o->nodes_count && o->nodes_count < LB_OPINION_NODES;
+	return o->nodes_count && o->nodes_count < LB_PEER_HEALTH_NODES;
 }
 
-static uint64_t opinion_liking(uint64_t subject, uint64_t node)
+static uint64_t peer_health_liking(uint64_t subject, uint64_t node)
 {
 	return lb_hash_mix(subject ^ lb_hash_mix(node));
 }
 
 /* Whether <node>, which is present, is one of the checkers of <subject>. */
-static bool opinion_is_checker(const struct lb_opinions *o, uint64_t subject, uint64_t node)
+static bool peer_health_is_checker(const struct lb_peer_health *o, uint64_t subject, uint64_t node)
 {
-	uint64_t own = opinion_liking(subject, node);
-	uint32_t before = node != o->self && opinion_liking(subject, o->self) > own;
+	uint64_t own = peer_health_liking(subject, node);
+	uint32_t before = node != o->self && peer_health_liking(subject, o->self) > own;
 
-	for (uint32_t i = 0; i < o->nodes_count && before < LB_OPINION_CHECKERS; i++)
-		before += opinion_liking(subject, o->nodes[i].id) > own;
-	return before < LB_OPINION_CHECKERS;
+	for (uint32_t i = 0; i < o->nodes_count && before < LB_PEER_HEALTH_CHECKERS; i++)
+		before += peer_health_liking(subject, o->nodes[i].id) > own;
+	return before < LB_PEER_HEALTH_CHECKERS;
 }
 
-static int opinion_add_node(struct lb_opinions *o, uint64_t id, const char *name)
+static int peer_health_add_node(struct lb_peer_health *o, uint64_t id, const char *name)
 {
 	if (LB_ARRAY_GROW(o->nodes, o->nodes_count))
 		return -ENOMEM;
@@ -134,23 +134,23 @@ static int opinion_add_node(struct lb_opinions *o, uint64_t id, const char *name
 	return 0;
 }
 
-int lb_opinions_join(struct lb_opinions *o, uint64_t id, const char *name)
+int lb_peer_health_join(struct lb_peer_health *o, uint64_t id, const char *name)
 {
 	int err = 0;
 
 	pthread_mutex_lock(&o->lock);
-	if (id != o->self && !opinion_find_node(o, id))
-		err = opinion_add_node(o, id, name);
+	if (id != o->self && !peer_health_find_node(o, id))
+		err = peer_health_add_node(o, id, name);
 	pthread_mutex_unlock(&o->lock);
 	return err;
 }
 
-void lb_opinions_leave(struct lb_opinions *o, uint64_t id)
+void lb_peer_health_leave(struct lb_peer_health *o, uint64_t id)
 {
 	struct node *n;
 
 	pthread_mutex_lock(&o->lock);
-	n = opinion_find_node(o, id);
+	n = peer_health_find_node(o, id);
 	if (n)
 		*n = o->nodes[--o->nodes_count];
 	pthread_mutex_unlock(&o->lock);
@@ -159,7 +159,7 @@ void lb_opinions_leave(struct lb_opinions *o, uint64_t id)
 /* --- subjects --------------------------------------------------------------------------------- */
 
 /* Returns the index of the first subject whose id is not below <id>. */
-static uint32_t opinion_index_of(const struct lb_opinions *o, uint64_t id)
+static uint32_t peer_health_index_of(const struct lb_peer_health *o, uint64_t id)
 {
 	uint32_t from = 0, to = o->count;
 
@@ -174,16 +174,16 @@ static uint32_t opinion_index_of(const struct lb_opinions *o, uint64_t id)
 	return from;
 }
 
-static struct subject *opinion_find(struct lb_opinions *o, uint64_t id)
+static struct subject *peer_health_find(struct lb_peer_health *o, uint64_t id)
 {
-	uint32_t i = opinion_index_of(o, id);
+	uint32_t i = peer_health_index_of(o, id);
 
 	return i < o->count && o->subjects[i].id == id ? &o->subjects[i] : NULL;
 }
 
-static struct subject *opinion_insert(struct lb_opinions *o, uint64_t id)
+static struct subject *peer_health_insert(struct lb_peer_health *o, uint64_t id)
 {
-	uint32_t i = opinion_index_of(o, id);
+	uint32_t i = peer_health_index_of(o, id);
 
 	if (LB_ARRAY_GROW(o->subjects, o->count))
 		return NULL;
@@ -193,14 +193,14 @@ static struct subject *opinion_insert(struct lb_opinions *o, uint64_t id)
 	return &o->subjects[i];
 }
 
-int lb_opinions_watch(struct lb_opinions *o, uint64_t subject, uint64_t fresh_ms)
+int lb_peer_health_watch(struct lb_peer_health *o, uint64_t subject, uint64_t fresh_ms)
 {
 	struct subject *s;
 
 	pthread_mutex_lock(&o->lock);
-	s = opinion_find(o, subject);
+	s = peer_health_find(o, subject);
 	if (!s)
-		s = opinion_insert(o, subject);
+		s = peer_health_insert(o, subject);
 	if (s) {
 		s->holders++;
 		s->fresh_ms = fresh_ms;
@@ -209,35 +209,36 @@ int lb_opinions_watch(struct lb_opinions *o, uint64_t subject, uint64_t fresh_ms
 	return s ? 0 : -ENOMEM;
 }
 
-void lb_opinions_keep(struct lb_opinions *o, uint64_t subject, uint64_t fresh_ms)
+void lb_peer_health_keep(struct lb_peer_health *o, uint64_t subject, uint64_t fresh_ms)
 {
 	struct subject *s;
 
 	pthread_mutex_lock(&o->lock);
-	s = opinion_find(o, subject);
+	s = peer_health_find(o, subject);
 	if (s)
 		s->fresh_ms = fresh_ms;
 	pthread_mutex_unlock(&o->lock);
 }
 
-void lb_opinions_unwatch(struct lb_opinions *o, uint64_t subject)
+void lb_peer_health_unwatch(struct lb_peer_health *o, uint64_t subject)
 {
 	struct subject *s;
 
 	pthread_mutex_lock(&o->lock);
-	s = opinion_find(o, subject);
+	s = peer_health_find(o, subject);
 	if (s && !--s->holders) {
 		memmove(s, s + 1, (size_t)(&o->subjects[--o->count] - s) * sizeof(*s));
 	}
 	pthread_mutex_unlock(&o->lock);
 }
 
-void lb_opinions_note(struct lb_opinions *o, uint64_t subject, const char *cause, uint64_t now_ms)
+void lb_peer_health_note(struct lb_peer_health *o, uint64_t subject, const char *cause,
+			 uint64_t now_ms)
 {
 	struct subject *s;
 
 	pthread_mutex_lock(&o->lock);
-	s = opinion_find(o, subject);
+	s = peer_health_find(o, subject);
 	if (s) {
 		s->good = !cause;
 		s->digest = cause ? (uint8_t)(1 + lb_hash(cause, strlen(cause)) % DIGEST_MAX) : 0;
@@ -248,35 +249,36 @@ void lb_opinions_note(struct lb_opinions *o, uint64_t subject, const char *cause
 	pthread_mutex_unlock(&o->lock);
 }
 
-static bool opinion_is_fresh(const struct subject *s, const struct rumour *r, uint64_t now_ms)
+static bool peer_health_is_fresh(const struct subject *s, const struct rumour *r, uint64_t now_ms)
 {
 	return r->node && now_ms < r->at_ms + s->fresh_ms;
 }
 
-static bool opinion_vouch(struct lb_opinions *o, const struct subject *s, bool up, uint64_t now_ms,
-			  struct lb_opinion *ret)
+static bool peer_health_vouch(struct lb_peer_health *o, const struct subject *s, bool up,
+			      uint64_t now_ms, struct lb_peer_result *ret)
 {
 	const struct rumour *last = NULL;
 	const struct node *n;
 
-	if ((s->outdated && !up) || !opinion_are_few(o) || opinion_is_checker(o, s->id, o->self))
+	if ((s->outdated && !up) || !peer_health_are_few(o) ||
+	    peer_health_is_checker(o, s->id, o->self))
 		return false;
-	for (unsigned int i = 0; i < LB_OPINION_CHECKERS; i++) {
+	for (unsigned int i = 0; i < LB_PEER_HEALTH_CHECKERS; i++) {
 		const struct rumour *r = &s->rumours[i];
 
 		/*
 		 * Skip results that are too old, and those of nodes that have left or are no longer
 		 * checkers.
 		 */
-		if (!opinion_is_fresh(s, r, now_ms) || !opinion_find_node(o, r->node) ||
-		    !opinion_is_checker(o, s->id, r->node))
+		if (!peer_health_is_fresh(s, r, now_ms) || !peer_health_find_node(o, r->node) ||
+		    !peer_health_is_checker(o, s->id, r->node))
 			continue;
 		if (r->good != up)
 			return false;
 		if (!last || r->at_ms > last->at_ms)
 			last = r;
 	}
-	n = last ? opinion_find_node(o, last->node) : NULL;
+	n = last ? peer_health_find_node(o, last->node) : NULL;
 	if (!n)
 		return false;
 	ret->until_ms = last->at_ms + s->fresh_ms;
@@ -284,22 +286,22 @@ static bool opinion_vouch(struct lb_opinions *o, const struct subject *s, bool u
 	return true;
 }
 
-bool lb_opinions_vouch(struct lb_opinions *o, uint64_t subject, bool up, uint64_t now_ms,
-		       struct lb_opinion *ret)
+bool lb_peer_health_vouch(struct lb_peer_health *o, uint64_t subject, bool up, uint64_t now_ms,
+			  struct lb_peer_result *ret)
 {
 	const struct subject *s;
 	bool good;
 
 	pthread_mutex_lock(&o->lock);
-	s = opinion_find(o, subject);
-	good = s && opinion_vouch(o, s, up, now_ms, ret);
+	s = peer_health_find(o, subject);
+	good = s && peer_health_vouch(o, s, up, now_ms, ret);
 	pthread_mutex_unlock(&o->lock);
 	return good;
 }
 
 /* --- messages --------------------------------------------------------------------------------- */
 
-static void opinion_put(uint8_t *at, uint64_t v, unsigned int bytes)
+static void peer_health_put(uint8_t *at, uint64_t v, unsigned int bytes)
 {
 	while (bytes--) {
 		at[bytes] = (uint8_t)v;
@@ -307,7 +309,7 @@ static void opinion_put(uint8_t *at, uint64_t v, unsigned int bytes)
 	}
 }
 
-static uint64_t opinion_get(const uint8_t *at, unsigned int bytes)
+static uint64_t peer_health_get(const uint8_t *at, unsigned int bytes)
 {
 	uint64_t v = 0;
 
@@ -320,57 +322,58 @@ static uint64_t opinion_get(const uint8_t *at, unsigned int bytes)
  * Returns where a result of <node> is stored: in place of its previous one, or of one from a node
  * that is no longer a checker. NULL: there is no room.
  */
-static struct rumour *opinion_slot_of(struct lb_opinions *o, struct subject *s, uint64_t node)
+static struct rumour *peer_health_slot_of(struct lb_peer_health *o, struct subject *s,
+					  uint64_t node)
 {
 	struct rumour *oldest = NULL;
 
-	for (unsigned int i = 0; i < LB_OPINION_CHECKERS; i++) {
+	for (unsigned int i = 0; i < LB_PEER_HEALTH_CHECKERS; i++) {
 		struct rumour *r = &s->rumours[i];
 
 		if (r->node == node)
 			return r;
-		if (!r->node || !opinion_find_node(o, r->node) ||
-		    !opinion_is_checker(o, s->id, r->node))
+		if (!r->node || !peer_health_find_node(o, r->node) ||
+		    !peer_health_is_checker(o, s->id, r->node))
 			oldest = r;
 	}
 	return oldest;
 }
 
 /* Stores a result of <node>. Returns false if it only repeats a recent one. */
-static bool opinion_hear(struct lb_opinions *o, uint64_t node, const uint8_t *entry,
-			 uint64_t now_ms)
+static bool peer_health_hear(struct lb_peer_health *o, uint64_t node, const uint8_t *entry,
+			     uint64_t now_ms)
 {
-	struct subject *s = opinion_find(o, opinion_get(entry, 8));
-	uint64_t age = opinion_get(&entry[9], 2) * AGE_MS;
+	struct subject *s = peer_health_find(o, peer_health_get(entry, 8));
+	uint64_t age = peer_health_get(&entry[9], 2) * AGE_MS;
 	struct rumour *r, fresh = {.node = node, .good = entry[8] & 1, .digest = entry[8] >> 1};
 	bool new;
 
 	fresh.at_ms = now_ms > age ? now_ms - age : 0;
-	if (!s || !opinion_is_checker(o, s->id, node))
+	if (!s || !peer_health_is_checker(o, s->id, node))
 		return false;
-	r = opinion_slot_of(o, s, node);
+	r = peer_health_slot_of(o, s, node);
 	/* There is no room for the result, or it is older than the stored one and arrived late. */
 	if (!r || (r->node == node && fresh.at_ms < r->at_ms))
 		return false;
-	new = r->node != node || r->good != fresh.good || !opinion_is_fresh(s, r, now_ms);
+	new = r->node != node || r->good != fresh.good || !peer_health_is_fresh(s, r, now_ms);
 	if (fresh.digest && fresh.digest != s->digest && (new || fresh.digest != r->digest))
 		new = s->outdated = true;
 	*r = fresh;
 	return new;
 }
 
-void lb_opinions_receive(struct lb_opinions *o, uint64_t id, const uint8_t *bytes, size_t len,
-			 uint64_t now_ms)
+void lb_peer_health_receive(struct lb_peer_health *o, uint64_t id, const uint8_t *bytes, size_t len,
+			    uint64_t now_ms)
 {
 	void (*heard)(void *arg) = NULL;
 	bool any = false;
 
-	if (len % LB_OPINION_BYTES)
+	if (len % LB_PEER_HEALTH_BYTES)
 		return;
 	pthread_mutex_lock(&o->lock);
-	if (opinion_are_few(o) && opinion_find_node(o, id))
-		for (size_t at = 0; at < len; at += LB_OPINION_BYTES)
-			any |= opinion_hear(o, id, bytes + at, now_ms);
+	if (peer_health_are_few(o) && peer_health_find_node(o, id))
+		for (size_t at = 0; at < len; at += LB_PEER_HEALTH_BYTES)
+			any |= peer_health_hear(o, id, bytes + at, now_ms);
 	heard = any ? o->heard : NULL;
 	pthread_mutex_unlock(&o->lock);
 	if (heard)
@@ -381,41 +384,41 @@ void lb_opinions_receive(struct lb_opinions *o, uint64_t id, const uint8_t *byte
  * Writes the results that have not been sent yet, beginning where the last message ended. Returns
  * their length.
  */
-static size_t opinion_collect(struct lb_opinions *o, uint64_t now_ms, uint8_t *bytes)
+static size_t peer_health_collect(struct lb_peer_health *o, uint64_t now_ms, uint8_t *bytes)
 {
 	size_t len = 0;
 	uint32_t i;
 
-	for (i = 0; i < o->count && len + LB_OPINION_BYTES <= o->section_max; i++) {
+	for (i = 0; i < o->count && len + LB_PEER_HEALTH_BYTES <= o->section_max; i++) {
 		struct subject *s = &o->subjects[(o->next + i) % o->count];
 		uint64_t age = (now_ms - s->noted_ms) / AGE_MS;
 
 		if (!s->untold)
 			continue;
 		s->untold = false;
-		if (!opinion_is_checker(o, s->id, o->self))
+		if (!peer_health_is_checker(o, s->id, o->self))
 			continue;
-		opinion_put(&bytes[len], s->id, 8);
+		peer_health_put(&bytes[len], s->id, 8);
 		bytes[len + 8] = (uint8_t)(s->digest << 1 | s->good);
-		opinion_put(&bytes[len + 9], age < UINT16_MAX ? age : UINT16_MAX, 2);
-		len += LB_OPINION_BYTES;
+		peer_health_put(&bytes[len + 9], age < UINT16_MAX ? age : UINT16_MAX, 2);
+		len += LB_PEER_HEALTH_BYTES;
 	}
 	o->next = o->count ? (o->next + i) % o->count : 0;
 	return len;
 }
 
-void lb_opinions_tick(struct lb_opinions *o, uint64_t now_ms,
-		      void (*say)(void *arg, uint64_t id, const uint8_t *bytes, size_t len),
-		      void *arg)
+void lb_peer_health_tick(struct lb_peer_health *o, uint64_t now_ms,
+			 void (*say)(void *arg, uint64_t id, const uint8_t *bytes, size_t len),
+			 void *arg)
 {
 	uint8_t bytes[LB_WIRE_PLAIN_MAX];
-	uint64_t to[LB_OPINION_NODES];
+	uint64_t to[LB_PEER_HEALTH_NODES];
 	uint32_t count = 0;
 	size_t len = 0;
 
 	pthread_mutex_lock(&o->lock);
-	if (opinion_are_few(o)) {
-		len = opinion_collect(o, now_ms, bytes);
+	if (peer_health_are_few(o)) {
+		len = peer_health_collect(o, now_ms, bytes);
 		for (; count < o->nodes_count; count++)
 			to[count] = o->nodes[count].id;
 	}
