@@ -29,7 +29,7 @@ struct lb_exporter;
 struct lb_floating;
 struct lb_grafts;
 struct lb_instance;
-struct lb_keepers;
+struct lb_replica_handlers;
 struct lb_leave;
 struct lb_tls_secrets;
 struct lb_passing;
@@ -110,13 +110,13 @@ struct lb_service {
 	struct lb_xdp_hook *xdp_hook;           /* loads nothing before its first use */
 	struct lb_saved_changes *changes;
 	struct lb_edit_queue *edit_queue;
-	struct lb_cluster *cluster;   /* NULL: the cluster is not enabled */
-	struct lb_passing *passing;   /* NULL: there are no `cluster.addresses` */
-	struct lb_copies *copies;     /* NULL: the same */
-	struct lb_floating *floating; /* NULL: the same */
-	struct lb_leave *leave;       /* NULL: the same */
-	struct lb_keepers *keepers;   /* NULL: the same */
-	struct lb_setup *setup;       /* NULL: the same */
+	struct lb_cluster *cluster;                   /* NULL: the cluster is not enabled */
+	struct lb_passing *passing;                   /* NULL: there are no `cluster.addresses` */
+	struct lb_copies *copies;                     /* NULL: the same */
+	struct lb_floating *floating;                 /* NULL: the same */
+	struct lb_leave *leave;                       /* NULL: the same */
+	struct lb_replica_handlers *replica_handlers; /* NULL: the same */
+	struct lb_setup *setup;                       /* NULL: the same */
 	struct lb_exporter *exporter; /* NULL: metrics are not enabled, or not yet */
 	bool exporter_waits;          /* another daemon has the metrics address */
 	struct lb_admin *admin;       /* NULL: the admin socket is not enabled */

@@ -39,7 +39,7 @@ struct plan {
 
 struct lb_copies {
 	struct lb_copies_opts opts;
-	struct lb_copy_keeper *keepers[LB_COPY_KINDS];
+	struct lb_replica_handler *handlers[LB_COPY_KINDS];
 	struct lb_copy_inbox inbox;
 	struct lb_copy_work work;
 	struct lb_host_reader reader;
@@ -101,9 +101,10 @@ static void copies_copy_report(struct lb_copies_report *to, const struct lb_copi
  * -----------------------------------------------------------------
  */
 
-#define CALL_KEEPERS(c, fn, ...)                                                              \
-	for (struct lb_copy_keeper **k = (c)->keepers; k < (c)->keepers + LB_COPY_KINDS; k++) \
-	(*k && (*k)->fn ? (*k)->fn(*k, ##__VA_ARGS__) : (void)0)
+#define CALL_HANDLERS(c, fn, ...)                                                              \
+	for (struct lb_replica_handler **h = (c)->handlers; h < (c)->handlers + LB_COPY_KINDS; \
+	     h++)                                                                              \
+	(*h && (*h)->fn ? (*h)->fn(*h, ##__VA_ARGS__) : (void)0)
 
 static void copies_send(void *arg, uint64_t node, const uint8_t *bytes, size_t len)
 {
@@ -119,15 +120,15 @@ static bool copies_takes(void *arg, enum lb_copy_kind kind)
 {
 	struct lb_copies *c = arg;
 
-	return c->keepers[kind] || lb_copy_work_takes(&c->work, kind);
+	return c->handlers[kind] || lb_copy_work_takes(&c->work, kind);
 }
 
-static void copies_give_to_keeper(void *arg, const struct lb_copy *copy)
+static void copies_give_to_handler(void *arg, const struct lb_copy *copy)
 {
-	struct lb_copy_keeper *k = ((struct lb_copies *)arg)->keepers[copy->kind];
+	struct lb_replica_handler *h = ((struct lb_copies *)arg)->handlers[copy->kind];
 
-	if (k && k->inherit)
-		k->inherit(k, copy);
+	if (h && h->inherit)
+		h->inherit(h, copy);
 }
 
 static bool copies_begin_job(void *arg, enum lb_copy_job job, const struct lb_copy *copy)
@@ -139,12 +140,12 @@ static bool copies_begin_job(void *arg, enum lb_copy_job job, const struct lb_co
 		return false;
 	e->type = LB_COPY_EVENT_JOB;
 	e->job = job;
-	if (!c->keepers[copy->kind]) {
+	if (!c->handlers[copy->kind]) {
 		lb_copy_work_begin(&c->work, copy->kind, e);
 		return true;
 	}
 	if (job == LB_COPY_JOB_INHERIT)
-		copies_give_to_keeper(c, copy);
+		copies_give_to_handler(c, copy);
 	lb_copy_inbox_add(&c->inbox, e);
 	return true;
 }
@@ -186,14 +187,14 @@ static void copies_heir_changed(void *arg)
 {
 	struct lb_copies *c = arg;
 
-	CALL_KEEPERS(c, heir_changed);
+	CALL_HANDLERS(c, heir_changed);
 }
 
 static void copies_source_lost(void *arg, const lb_mapped_ip addr)
 {
 	struct lb_copies *c = arg;
 
-	CALL_KEEPERS(c, source_lost, addr);
+	CALL_HANDLERS(c, source_lost, addr);
 }
 
 static uint32_t copies_reserve(void *arg, uint32_t old, const struct lb_copy *copy)
@@ -211,7 +212,7 @@ static const struct lb_replicator_ops copies_ops = {
 	.hold = copies_hold,
 	.hold_none = copies_hold_none,
 	.flows_moved = copies_flows_moved,
-	.sticky_came = copies_give_to_keeper,
+	.sticky_came = copies_give_to_handler,
 	.heir_changed = copies_heir_changed,
 	.source_lost = copies_source_lost,
 	.reserve = copies_reserve,
@@ -402,7 +403,7 @@ static void copies_tick(struct lb_timer *t)
 	/* The thread `host` may be late with the news that the address has gone. */
 	if (copies_has_contested_source(c))
 		copies_request(c, REQUEST_ADDRESSES);
-	CALL_KEEPERS(c, tick);
+	CALL_HANDLERS(c, tick);
 	lb_timer_start(c->opts.loop, t, TICK_MS);
 }
 
@@ -538,9 +539,10 @@ int lb_copies_open(struct lb_copies **ret, const struct lb_copies_opts *opts)
 	return 0;
 }
 
-void lb_copies_add_keeper(struct lb_copies *c, enum lb_copy_kind kind, struct lb_copy_keeper *k)
+void lb_copies_add_handler(struct lb_copies *c, enum lb_copy_kind kind,
+			   struct lb_replica_handler *h)
 {
-	c->keepers[kind] = k;
+	c->handlers[kind] = h;
 }
 
 void lb_copies_serve(struct lb_copies *c)

@@ -27,17 +27,17 @@ struct lb_passing;
  * Handles a kind of copy that belongs to no store. The cluster's thread calls the functions, and
  * each may be NULL. The structure is a member of its user's.
  */
-struct lb_copy_keeper {
+struct lb_replica_handler {
 	/*
 	 * Sockets: their node is silent or has lost them, and this one has their source if they
 	 * have one. Sticky: it has arrived.
 	 */
-	void (*inherit)(struct lb_copy_keeper *k, const struct lb_copy *copy);
+	void (*inherit)(struct lb_replica_handler *h, const struct lb_copy *copy);
 	/* There is another effective heir, or it has restarted. */
-	void (*heir_changed)(struct lb_copy_keeper *k);
+	void (*heir_changed)(struct lb_replica_handler *h);
 	/* This host had <source>, and now another node has it. */
-	void (*source_lost)(struct lb_copy_keeper *k, const lb_mapped_ip source);
-	void (*tick)(struct lb_copy_keeper *k); /* each second */
+	void (*source_lost)(struct lb_replica_handler *h, const lb_mapped_ip source);
+	void (*tick)(struct lb_replica_handler *h); /* each second */
 };
 
 /* --- any thread; <c> may be NULL -------------------------------------------------------------- */
@@ -86,8 +86,9 @@ struct lb_copies_opts {
 
 /* Returns 0 or -errno. lb_copies_close() follows if *ret is set. */
 int lb_copies_open(struct lb_copies **ret, const struct lb_copies_opts *opts);
-/* Call this before the cluster's thread runs. <k> must outlive that thread. */
-void lb_copies_add_keeper(struct lb_copies *c, enum lb_copy_kind kind, struct lb_copy_keeper *k);
+/* Call this before the cluster's thread runs. <h> must outlive that thread. */
+void lb_copies_add_handler(struct lb_copies *c, enum lb_copy_kind kind,
+			   struct lb_replica_handler *h);
 
 /* For the following functions <c> may be NULL. */
 

@@ -61,7 +61,7 @@ struct lb_replicator_ops {
 	void (*hold)(void *arg, const struct lb_passing_key *key);
 	void (*hold_none)(void *arg);
 	void (*flows_moved)(void *arg);
-	/* See struct lb_copy_keeper. */
+	/* See struct lb_replica_handler. */
 	void (*sticky_came)(void *arg, const struct lb_copy *copy);
 	void (*heir_changed)(void *arg);
 	void (*source_lost)(void *arg, const lb_mapped_ip addr);

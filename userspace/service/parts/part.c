@@ -13,14 +13,14 @@ static const struct lb_part *const opening[] = {
 	&lb_part_floating,  &lb_part_sockmap,  &lb_part_graft,    &lb_part_bans,
 	&lb_part_nat,       &lb_part_steering, &lb_part_xdp_hook, &lb_part_admission,
 	&lb_part_same_host, &lb_part_udp,      &lb_part_xdp,      &lb_part_ranges,
-	&lb_part_setup,     &lb_part_passing,  &lb_part_copies,   &lb_part_keepers,
+	&lb_part_setup,     &lb_part_passing,  &lb_part_copies,   &lb_part_replica_handlers,
 };
 /* In service, a part may depend on those before it. So parts let go from last to first. */
 static const struct lb_part *const serving[] = {
 	&lb_part_sockmap, &lb_part_same_host, &lb_part_steering, &lb_part_graft,
 	&lb_part_nat,     &lb_part_udp,       &lb_part_xdp_hook, &lb_part_admission,
 	&lb_part_xdp,     &lb_part_ranges,    &lb_part_bans,     &lb_part_floating,
-	&lb_part_setup,   &lb_part_passing,   &lb_part_copies,   &lb_part_keepers,
+	&lb_part_setup,   &lb_part_passing,   &lb_part_copies,   &lb_part_replica_handlers,
 };
 #define PARTS LB_ARRAY_SIZE(opening)
 _Static_assert(sizeof(serving) == sizeof(opening), "each part is in both arrays");

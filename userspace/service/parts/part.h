@@ -50,7 +50,7 @@ struct lb_part {
 extern const struct lb_part lb_part_admission, lb_part_bans, lb_part_graft, lb_part_nat,
 	lb_part_ranges, lb_part_same_host, lb_part_sockmap, lb_part_steering, lb_part_udp,
 	lb_part_xdp, lb_part_xdp_hook, lb_part_floating, lb_part_setup, lb_part_passing,
-	lb_part_copies, lb_part_keepers;
+	lb_part_copies, lb_part_replica_handlers;
 
 /* Each calls its verb of all parts, up to the first failure. */
 int lb_parts_open(struct lb_service *s, struct lb_opening *o);
