@@ -10,7 +10,7 @@
 #include "admin/job.h"
 #include "admin/target.h"
 #include "backend/balance/select.h"
-#include "backend/balance/sticky_news.h"
+#include "backend/balance/sticky_update.h"
 #include "backend/label.h"
 #include "base/cleanup.h"
 #include "base/log.h"

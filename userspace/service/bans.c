@@ -29,7 +29,7 @@
 /* With more bans than this, their changes are saved together, after SAVE_MS. */
 #define SAVED_AT_ONCE_MAX 1000u
 #define SAVE_MS           1000u
-/* The end that a lifted ban has among the news. */
+/* The end that a lifted ban has among the updates. */
 #define LONG_AGO_MS 1u
 
 _Static_assert(LB_RULES_MAX <= LB_BAN_RULES_MAX, "each rule has a scope in the kernel");
@@ -39,9 +39,9 @@ struct lb_bans {
 	struct lb_ban_list *list;
 	pthread_mutex_t lock; /* for changes of <list>, and for the next three members */
 	struct lb_ban_maps copies[LB_BANS_COPIES];
-	uint64_t next_end_ms;     /* no ban ends earlier */
-	struct lb_ban_list *news; /* the bans that have changed since an offer; NULL: unknown */
-	bool in_transit;          /* atomic */
+	uint64_t next_end_ms;        /* no ban ends earlier */
+	struct lb_ban_list *updates; /* the bans that have changed since an offer; NULL: unknown */
+	bool in_transit;             /* atomic */
 	struct lb_thread thread;
 	struct lb_timer timer, save;
 	bool unsaved; /* atomic: <save> runs, or is about to */
@@ -127,8 +127,8 @@ static void bans_leave_kernel(struct lb_bans *b, const struct lb_ban *ban)
 static void bans_note(struct lb_bans *b, struct lb_ban ban, uint64_t until_ms)
 {
 	ban.until_ms = until_ms;
-	if (b->news && lb_ban_list_put(b->news, &ban) < 0)
-		lb_ban_list_free(&b->news);
+	if (b->updates && lb_ban_list_put(b->updates, &ban) < 0)
+		lb_ban_list_free(&b->updates);
 }
 
 static int bans_put(struct lb_bans *b, const struct lb_ban *ban)
@@ -341,7 +341,7 @@ static void bans_free(struct lb_bans **pb)
 		return;
 	lb_loop_free(b->thread.loop);
 	lb_ban_list_free(&b->list);
-	lb_ban_list_free(&b->news);
+	lb_ban_list_free(&b->updates);
 	pthread_mutex_destroy(&b->lock);
 }
 
@@ -536,21 +536,22 @@ json_t *lb_bans_offer(struct lb_service *s)
 	struct lb_bans *b = s->bans;
 
 	pthread_mutex_lock(&b->lock);
-	lb_ban_list_free(&b->news);
-	(void)lb_ban_list_new(&b->news);
+	lb_ban_list_free(&b->updates);
+	(void)lb_ban_list_new(&b->updates);
 	pthread_mutex_unlock(&b->lock);
 	return lb_bans_export(s);
 }
 
-/* The news are an object. If they are unknown, an array of all bans takes their place. */
-json_t *lb_bans_export_news(struct lb_service *s)
+/* The updates are an object. If they are unknown, an array of all bans takes their place. */
+json_t *lb_bans_export_updates(struct lb_service *s)
 {
-	LB_AUTO(lb_ban_list_free) struct lb_ban_list *news = NULL;
+	LB_AUTO(lb_ban_list_free) struct lb_ban_list *updates = NULL;
 
 	pthread_mutex_lock(&s->bans->lock);
-	news = LB_TAKE_PTR(s->bans->news);
+	updates = LB_TAKE_PTR(s->bans->updates);
 	pthread_mutex_unlock(&s->bans->lock);
-	return news ? json_pack("{s:o}", "changed", bans_export_list(news)) : lb_bans_export(s);
+	return updates ? json_pack("{s:o}", "changed", bans_export_list(updates))
+		       : lb_bans_export(s);
 }
 
 /* Passes the end of <ban> on to the list's ban, if that end is over. */
@@ -563,28 +564,28 @@ static bool bans_end_one(void *arg, const struct lb_ban *ban)
 	return true;
 }
 
-static int bans_import_news(struct lb_service *s, const json_t *changed)
+static int bans_import_updates(struct lb_service *s, const json_t *changed)
 {
-	LB_AUTO(lb_ban_list_free) struct lb_ban_list *news = NULL;
+	LB_AUTO(lb_ban_list_free) struct lb_ban_list *updates = NULL;
 	struct import import = {.s = s, .now_ms = lb_clock_real_ms()};
-	int err = bans_read(&news, changed, 0) ?: bans_provide(s);
+	int err = bans_read(&updates, changed, 0) ?: bans_provide(s);
 
 	if (err)
 		return err;
 	/* Those that have ended go first, because the list may be full. */
-	lb_ban_list_each(news, bans_end_one, &import);
+	lb_ban_list_each(updates, bans_end_one, &import);
 	bans_remove(NULL, (struct removal){.b = s->bans, .by_ms = import.now_ms});
-	lb_ban_list_each(news, bans_import_one, &import);
+	lb_ban_list_each(updates, bans_import_one, &import);
 	return import.err;
 }
 
-void lb_bans_take_over(struct lb_service *s, const json_t *news)
+void lb_bans_take_over(struct lb_service *s, const json_t *updates)
 {
-	const json_t *changed = json_object_get(news, "changed");
+	const json_t *changed = json_object_get(updates, "changed");
 	int err = 0;
 
-	if (news)
-		err = changed ? bans_import_news(s, changed) : lb_bans_import(s, news);
+	if (updates)
+		err = changed ? bans_import_updates(s, changed) : lb_bans_import(s, updates);
 	if (err)
 		lb_warn("takeover: bans of the previous daemon may be missing: %s", strerror(-err));
 }

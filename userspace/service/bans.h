@@ -60,9 +60,9 @@ int lb_bans_import(struct lb_service *s, const json_t *bans);
  * function exports all bans, for an early import. The second returns what has changed since then.
  */
 json_t *lb_bans_offer(struct lb_service *s);
-json_t *lb_bans_export_news(struct lb_service *s);
-/* Applies the news of the previous daemon, and logs a failure. NULL: its version has no bans. */
-void lb_bans_take_over(struct lb_service *s, const json_t *news);
+json_t *lb_bans_export_updates(struct lb_service *s);
+/* Applies the updates of the previous daemon, and logs a failure. NULL: its version has no bans. */
+void lb_bans_take_over(struct lb_service *s, const json_t *updates);
 
 /* --- for the other parts, in the main thread -------------------------------------------------- */
 

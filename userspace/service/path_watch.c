@@ -35,7 +35,7 @@ struct lb_path_watch {
 };
 
 /* Rules that have the same new path. */
-struct news {
+struct update {
 	const char *names[NAMES_MAX];
 	size_t count;
 	bool bad; /* one of them had another path before, and has not chosen this one */
@@ -167,33 +167,33 @@ static void watch_follow(struct watched *r, const struct lb_service *s, struct l
 
 /* --- the log ---------------------------------------------------------------------------------- */
 
-static void watch_log(struct lb_rule_path path, const struct news *news)
+static void watch_log(struct lb_rule_path path, const struct update *update)
 {
 	char names[NAMES_MAX * 160] = "", more[32] = "", why[512] = "";
 	size_t at = 0;
 
-	for (size_t i = 0; i < news->count && i < NAMES_MAX && at < sizeof(names); i++)
+	for (size_t i = 0; i < update->count && i < NAMES_MAX && at < sizeof(names); i++)
 		at += (size_t)snprintf(names + at, sizeof(names) - at, "%s%s", i ? ", " : "",
-				       news->names[i]);
-	if (news->count > NAMES_MAX)
-		(void)snprintf(more, sizeof(more), " and %zu more", news->count - NAMES_MAX);
+				       update->names[i]);
+	if (update->count > NAMES_MAX)
+		(void)snprintf(more, sizeof(more), " and %zu more", update->count - NAMES_MAX);
 	if (path.why != LB_WHY_NONE)
 		(void)snprintf(why, sizeof(why), " (why=%s). %s", lb_why_word(path.why),
 			       lb_why_help(path.why));
-	lb_log(news->bad ? LB_LOG_WARN : LB_LOG_INFO,
-	       "rule%s %s%s: new connections take the path %s%s", news->count > 1 ? "s" : "", names,
-	       more, lb_carrier_word(path.carrier), why);
+	lb_log(update->bad ? LB_LOG_WARN : LB_LOG_INFO,
+	       "rule%s %s%s: new connections take the path %s%s", update->count > 1 ? "s" : "",
+	       names, more, lb_carrier_word(path.carrier), why);
 }
 
 void lb_path_watch_tell(struct lb_path_watch *w, const struct lb_service *s)
 {
-	struct news all[LB_CARRIER_MAX_][LB_WHY_MAX_] = {};
+	struct update all[LB_CARRIER_MAX_][LB_WHY_MAX_] = {};
 
 	w->wanted = false;
 	for (size_t i = 0; i < s->rules_count; i++) {
 		struct watched *r = watch_rule_at(w, s, i);
 		struct lb_rule_path path;
-		struct news *news;
+		struct update *update;
 
 		if (!r)
 			continue;
@@ -204,12 +204,12 @@ void lb_path_watch_tell(struct lb_path_watch *w, const struct lb_service *s)
 		if (path.why == LB_WHY_CHANGING ||
 		    (r->has_told && path.carrier == r->told.carrier && path.why == r->told.why))
 			continue;
-		news = &all[path.carrier][path.why];
-		if (news->count < NAMES_MAX)
-			news->names[news->count] = s->rules[i].config->name;
-		news->count++;
+		update = &all[path.carrier][path.why];
+		if (update->count < NAMES_MAX)
+			update->names[update->count] = s->rules[i].config->name;
+		update->count++;
 		/* The start has warned of paths that are not in service. */
-		news->bad |= r->has_told && !lb_rule_path_is_chosen(&s->rules[i], path);
+		update->bad |= r->has_told && !lb_rule_path_is_chosen(&s->rules[i], path);
 		r->has_told = true;
 		r->told = path;
 	}

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Follows the path of each rule (rule_path.h): it keeps lb_rule.nat_why_lately up to date, and logs
- * the paths at the start and whenever they change. Rules with the same news share a line. Main
+ * the paths at the start and whenever they change. Rules with the same update share a line. Main
  * thread.
  */
 #ifndef LB_SERVICE_PATH_WATCH_H

@@ -5,7 +5,7 @@
 #include <errno.h>
 #include <string.h>
 
-#include "backend/balance/sticky_news.h"
+#include "backend/balance/sticky_update.h"
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "config/shared.h"

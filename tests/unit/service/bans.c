@@ -99,17 +99,19 @@ static void add(struct lb_ban ban)
 	assert_true(lb_bans_add(&service, &ban) >= 0);
 }
 
-/* Lets another service take over with <offer> and the news. Returns the number of the news. */
+/*
+ * Lets another service take over with <offer> and the updates. Returns the number of the updates.
+ */
 static size_t take_over(json_t *offer, const char *want)
 {
-	json_t *news = lb_bans_export_news(&service);
-	size_t count = json_array_size(json_object_get(news, "changed"));
+	json_t *updates = lb_bans_export_updates(&service);
+	size_t count = json_array_size(json_object_get(updates, "changed"));
 
 	lb_part_bans.close(&service);
 	assert_int_equal(lb_bans_import(&service, offer), 0);
-	lb_bans_take_over(&service, news);
+	lb_bans_take_over(&service, updates);
 	json_decref(offer);
-	json_decref(news);
+	json_decref(updates);
 	assert_export(want);
 	return count;
 }

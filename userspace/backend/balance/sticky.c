@@ -11,7 +11,7 @@
 #include <sys/param.h>
 
 #include "backend/balance/sticky_internal.h"
-#include "backend/balance/sticky_news.h"
+#include "backend/balance/sticky_update.h"
 #include "backend/identity.h"
 #include "base/cleanup.h"
 

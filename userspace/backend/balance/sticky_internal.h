@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* What sticky.c and sticky_news.c have in common. The caller of each function holds the lock. */
+/* What sticky.c and sticky_update.c have in common. The caller of each function holds the lock. */
 #ifndef LB_BALANCE_STICKY_INTERNAL_H
 #define LB_BALANCE_STICKY_INTERNAL_H
 
@@ -36,11 +36,11 @@ struct lb_sticky {
 	struct sticky_outbox outbox;
 };
 
-/* A client, and the latest news of it (sticky_news.h). */
+/* A client, and the latest update of it (sticky_update.h). */
 struct sticky_in_cluster {
 	struct lb_sticky_client client;
 	uint64_t backend;
-	uint64_t version; /* 0: there is no news yet */
+	uint64_t version; /* 0: there is no update yet */
 	uint64_t used_ms; /* the last use of which the heir has heard */
 	uint32_t round;   /* of the outbox, when it has heard that */
 	uint8_t hops;
@@ -95,7 +95,9 @@ bool lb_sticky_make_room(struct lb_sticky *t);
 /* Gives the client a proven backend, or with 0 none. */
 void lb_sticky_set_backend(struct lb_sticky *t, struct lb_sticky_client *c, uint64_t identity);
 
-/* --- sticky_news.c; these do nothing for a table that is in no cluster ------------------------ */
+/*
+ * --- sticky_update.c; these do nothing for a table that is in no cluster ------------------------
+ */
 
 /* The client's backend may have changed. */
 void lb_sticky_note_backend(struct lb_sticky_client *c);

@@ -12,7 +12,7 @@
 #include "cluster/copies/replicator.h"
 #include "loop/loop.h"
 
-/* Beyond so many events put() refuses flows, and beyond so much news of sticky clients these. */
+/* Beyond so many events put() refuses flows, and beyond so many updates of sticky clients these. */
 #define LB_COPY_INBOX_MAX        65536u
 #define LB_COPY_INBOX_STICKY_MAX 16384u
 /* `cluster.addresses` and the sources. */

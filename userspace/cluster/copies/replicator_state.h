@@ -98,7 +98,7 @@ struct replicator_record {
 	struct replicator_source *source;
 	uint8_t *copy;  /* packed; NULL: the record is over, and the stores do not have the flow */
 	uint8_t *offer; /* packed: it has come for a flow that we have, and is to be merged */
-	int64_t since_ns; /* the last put, the last copy, or the last news about its end */
+	int64_t since_ns; /* the last put, the last copy, or the last update about its end */
 	/* When an own flow was last inherited or merged, a copy stranded, or a flow ended. */
 	int64_t event_ns;
 	uint64_t stamp_min; /* of an LB_SAY_TAKEN that counts */

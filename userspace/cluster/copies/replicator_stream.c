@@ -281,7 +281,7 @@ static bool stream_owes_all_sent(const struct lb_replicator *c, const struct rep
 	return !p->stream.knows_all && c->visits_done == c->visits_wanted;
 }
 
-static bool stream_has_news(const struct lb_replicator *c, const struct replicator_peer *p)
+static bool stream_has_updates(const struct lb_replicator *c, const struct replicator_peer *p)
 {
 	if (!p->link.is_up || !p->is_member)
 		return false;
@@ -312,7 +312,7 @@ static void stream_add_batches(struct lb_replicator *c, struct replicator_peer *
 {
 	uint32_t looks = 0;
 
-	while (stream_has_news(c, p) && lb_copy_link_under_way(&p->link) < window &&
+	while (stream_has_updates(c, p) && lb_copy_link_under_way(&p->link) < window &&
 	       c->send_ns <= c->now_ns && looks <= LOOKS_MAX) {
 		/* The memory comes first, because a message that is written counts as sent. */
 		LB_AUTO_FREE struct lb_copy_batch *b = lb_copy_batch_new();
@@ -332,7 +332,8 @@ static void stream_add_batches(struct lb_replicator *c, struct replicator_peer *
 
 bool replicator_stream_is_quiet(const struct lb_replicator *c, const struct replicator_peer *p)
 {
-	return stream_is_open(c, p) && !stream_has_news(c, p) && !lb_copy_link_under_way(&p->link);
+	return stream_is_open(c, p) && !stream_has_updates(c, p) &&
+	       !lb_copy_link_under_way(&p->link);
 }
 
 static void stream_write(struct lb_replicator *c, struct replicator_peer *p, uint32_t window)

@@ -62,7 +62,7 @@ struct lb_copies_report {
 	uint64_t kept;         /* copies of other nodes' flows */
 	uint64_t kept_sockets; /* copies of their sessions, for resets */
 	uint64_t records;      /* all that takes memory: copies of any kind, and notes of ends */
-	uint64_t sticky;       /* news of sticky clients that is still to be sent */
+	uint64_t sticky;       /* updates of sticky clients that are still to be sent */
 	bool is_own_heir;      /* <heir> is this node, so any other one is right */
 	bool is_crowded;       /* the cluster has more than LB_COPIES_PEERS_MAX other nodes */
 	bool may_hold;         /* see lb_copies_may_hold() */

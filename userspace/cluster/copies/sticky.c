@@ -97,7 +97,7 @@ struct step {
 	unsigned int left; /* 0 also when the sink is full */
 };
 
-static bool sticky_put(void *arg, const struct lb_sticky_news *n)
+static bool sticky_put(void *arg, const struct lb_sticky_update *n)
 {
 	struct step *step = arg;
 	struct wire w = {
@@ -109,7 +109,7 @@ static bool sticky_put(void *arg, const struct lb_sticky_news *n)
 		.hops = n->hops,
 		.flags = n->moved ? MOVED : 0,
 	};
-	/* Each node has its own id for a client, as it passes on the news that it has got. */
+	/* Each node has its own id for a client, as it passes on the updates that it has got. */
 	struct lb_copy copy = {
 		.id = lb_hash_mix(lb_hash(n->key, sizeof(n->key)) ^ step->table ^ step->c->node)
 			      ?: 1,
@@ -161,7 +161,7 @@ void lb_sticky_copies_send_again(struct lb_sticky_copies *c)
 /* --- receiving -------------------------------------------------------------------------------- */
 
 static bool sticky_parse(const struct lb_copy *copy, uint64_t now_ms, uint64_t *table,
-			 struct lb_sticky_news *ret)
+			 struct lb_sticky_update *ret)
 {
 	const int64_t age_ms = (int64_t)now_ms - copy->taken_ns / 1000000;
 	struct wire w;
@@ -172,7 +172,7 @@ static bool sticky_parse(const struct lb_copy *copy, uint64_t now_ms, uint64_t *
 	if (be64toh(w.version) > NUMBER_MAX || be64toh(w.idle_ms) > NUMBER_MAX)
 		return false;
 	*table = be64toh(w.table);
-	*ret = (struct lb_sticky_news){
+	*ret = (struct lb_sticky_update){
 		.backend = be64toh(w.backend),
 		.version = be64toh(w.version),
 		.idle_ms = be64toh(w.idle_ms) + (uint64_t)(age_ms > 0 ? age_ms : 0),
@@ -222,7 +222,7 @@ void lb_sticky_copies_receive(struct lb_sticky_copies *c, const struct lb_copy *
 {
 	const struct lb_sticky_user *user;
 	struct lb_sticky_user wanted = {};
-	struct lb_sticky_news n;
+	struct lb_sticky_update n;
 
 	if (!sticky_parse(copy, now.ms, &wanted.name, &n))
 		return;

@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Sends the news of sticky clients (balance/sticky_news.h) to the heir as copies, and applies the
- * news that arrives. Nodes know a table by its `sticky.table`, or else by the name of its rule.
+ * Sends the updates of sticky clients (balance/sticky_update.h) to the heir as copies, and applies
+ * the updates that arrive. Nodes know a table by its `sticky.table`, or else by the name of its
+ * rule.
  */
 #ifndef LB_COPIES_STICKY_H
 #define LB_COPIES_STICKY_H
 
-#include "backend/balance/sticky_news.h"
+#include "backend/balance/sticky_update.h"
 #include "flow/copy.h"
 #include "rule/rule.h"
 

@@ -44,8 +44,9 @@ static struct lb_announced_hash *announced_find(const struct lb_announced *a, ui
 /* Notes that <low> has come or gone, with a flow or else with a hold. */
 static void announced_note(struct lb_announced *a, uint32_t page, uint32_t low, bool with_flow)
 {
-	if (with_flow && low != LB_PAGE_ALL && a->news_end - a->news_first < LB_ANNOUNCED_NEWS)
-		a->news[a->news_end++ % LB_ANNOUNCED_NEWS] = lb_hash_at(page, low);
+	if (with_flow && low != LB_PAGE_ALL &&
+	    a->updates_end - a->updates_first < LB_ANNOUNCED_UPDATES)
+		a->updates[a->updates_end++ % LB_ANNOUNCED_UPDATES] = lb_hash_at(page, low);
 	else
 		lb_page_set_add(&a->changed, page);
 }

@@ -10,7 +10,7 @@
 
 #include "cluster/passing/pages.h"
 
-#define LB_ANNOUNCED_NEWS 32768u
+#define LB_ANNOUNCED_UPDATES 32768u
 
 struct lb_announced_hash {
 	uint32_t low;
@@ -32,10 +32,10 @@ struct lb_announced {
 	bool has_holds, has_released;
 	/*
 	 * A ring of the hashes that have come or gone with a flow. Both positions only grow, and
-	 * wrap around. The reader moves <news_first>.
+	 * wrap around. The reader moves <updates_first>.
 	 */
-	uint64_t news[LB_ANNOUNCED_NEWS];
-	uint32_t news_first, news_end;
+	uint64_t updates[LB_ANNOUNCED_UPDATES];
+	uint32_t updates_first, updates_end;
 	/* The pages with other changes: by holds, or with a full ring. The reader empties it. */
 	struct lb_page_set changed;
 };

@@ -7,7 +7,7 @@
  *	SUMMARY   (digest 4)*                                   of each group
  *	DIGESTS   (group 1 | count 1 | (page 1 | digest 4)*)*   pages rise; the others have 0
  *	PAGES     (page 2 | count 2 | (low 4)*)*                low parts rise
- *	NEWS      (present 1 | hash 5)*
+ *	UPDATES      (present 1 | hash 5)*
  */
 #include "cluster/passing/conversations.h"
 
@@ -20,7 +20,7 @@
 #include "cluster/passing/filter.h"
 
 #define FORMAT 1u
-enum kind { HELLO = 1, SUMMARY, DIGESTS, PAGES, NEWS, KINDS };
+enum kind { HELLO = 1, SUMMARY, DIGESTS, PAGES, UPDATES, KINDS };
 
 #define HELLO_MS   200u
 #define SUMMARY_MS 1000u
@@ -28,9 +28,9 @@ enum kind { HELLO = 1, SUMMARY, DIGESTS, PAGES, NEWS, KINDS };
 #define OVERDUE_MS 4000u
 
 /* The messages of one tick: to all peers together, and to one, whose socket must hold them. */
-#define NEWS_MESSAGES      LB_FILTER_PEERS
-#define NEWS_TO_ONE        4u
-#define COMPARING_MESSAGES (LB_CONVERSATIONS_TICK_MESSAGES - NEWS_MESSAGES)
+#define UPDATE_MESSAGES    LB_FILTER_PEERS
+#define UPDATES_TO_ONE     4u
+#define COMPARING_MESSAGES (LB_CONVERSATIONS_TICK_MESSAGES - UPDATE_MESSAGES)
 #define COMPARING_TO_ONE   8u
 
 _Static_assert(2 + 4 + 4 * LB_PAGE_LOWS_MAX <= LB_CONVERSATIONS_MESSAGE_MAX, "a page fits");
@@ -52,7 +52,8 @@ struct lb_conversations {
 	lb_conversations_say_fn say;
 	void *arg;
 	bool has_begun;
-	uint32_t news_told; /* the news before this one were sent once, and wait for their repeat */
+	uint32_t
+		updates_told; /* the updates before this one were sent once, and wait for their repeat */
 	uint32_t next_slot; /* whose turn it is */
 	struct peer peers[LB_FILTER_PEERS];
 	struct lb_announced own;
@@ -207,7 +208,7 @@ static void conversations_read_pages(struct reading *r)
 	}
 }
 
-static void conversations_read_news(struct reading *r)
+static void conversations_read_updates(struct reading *r)
 {
 	struct lb_filter *filter = conversations_filter_of(r);
 
@@ -228,7 +229,7 @@ int lb_conversations_receive(struct lb_conversations *c, uint64_t id, const uint
 	static void (*const readers[KINDS])(struct reading * r) = {
 		[HELLO] = conversations_read_hello,     [SUMMARY] = conversations_read_summary,
 		[DIGESTS] = conversations_read_digests, [PAGES] = conversations_read_pages,
-		[NEWS] = conversations_read_news,
+		[UPDATES] = conversations_read_updates,
 	};
 	struct reading trial;
 	uint32_t slot = 0;
@@ -281,12 +282,12 @@ static bool conversations_has_items(const struct writing *w)
 	return w->len > 2;
 }
 
-/* Adds the news from *at to <end>, as far as they fit. Each says how it is now. */
-static void conversations_put_news(const struct lb_conversations *c, struct writing *w,
-				   uint32_t *at, uint32_t end)
+/* Adds the updates from *at to <end>, as far as they fit. Each says how it is now. */
+static void conversations_put_updates(const struct lb_conversations *c, struct writing *w,
+				      uint32_t *at, uint32_t end)
 {
 	while (*at != end && conversations_fits(w, 1 + LB_FILTER_HASH_BITS / 8)) {
-		uint64_t hash = c->own.news[(*at)++ % LB_ANNOUNCED_NEWS];
+		uint64_t hash = c->own.updates[(*at)++ % LB_ANNOUNCED_UPDATES];
 
 		conversations_put(w, 1, lb_announced_has(&c->own, hash));
 		conversations_put(w, LB_FILTER_HASH_BITS / 8, hash);
@@ -294,22 +295,22 @@ static void conversations_put_news(const struct lb_conversations *c, struct writ
 }
 
 /* Those of the last tick are repeated only in the room that the fresh ones leave. */
-static void conversations_tell_news(struct lb_conversations *c, uint32_t peers)
+static void conversations_tell_updates(struct lb_conversations *c, uint32_t peers)
 {
-	uint32_t repeats_end = c->news_told;
+	uint32_t repeats_end = c->updates_told;
 	struct writing w;
 
-	for (uint32_t i = 0; i < MIN(NEWS_MESSAGES / peers, NEWS_TO_ONE); i++) {
-		conversations_begin(&w, NEWS);
-		conversations_put_news(c, &w, &c->news_told, c->own.news_end);
-		conversations_put_news(c, &w, &c->own.news_first, repeats_end);
+	for (uint32_t i = 0; i < MIN(UPDATE_MESSAGES / peers, UPDATES_TO_ONE); i++) {
+		conversations_begin(&w, UPDATES);
+		conversations_put_updates(c, &w, &c->updates_told, c->own.updates_end);
+		conversations_put_updates(c, &w, &c->own.updates_first, repeats_end);
 		if (!conversations_has_items(&w))
 			break;
 		for (const struct peer *p = c->peers; p < c->peers + LB_FILTER_PEERS; p++)
 			if (p->id)
 				c->say(c->arg, p->id, w.bytes, w.len);
 	}
-	c->own.news_first = repeats_end;
+	c->own.updates_first = repeats_end;
 }
 
 /* Each of the next four functions returns whether it has written a message for the peer. */
@@ -327,7 +328,7 @@ static bool conversations_write_hello(struct lb_conversations *c, struct peer *p
 static bool conversations_write_summary(struct lb_conversations *c, struct peer *p, uint64_t now_ms,
 					struct writing *w)
 {
-	bool would_differ = p->owed.is_used || c->news_told != c->own.news_end;
+	bool would_differ = p->owed.is_used || c->updates_told != c->own.updates_end;
 
 	if (!p->summary_ms || (p->has_greeted && p->summary_ms > now_ms))
 		p->summary_ms = now_ms;
@@ -451,9 +452,9 @@ void lb_conversations_tick(struct lb_conversations *c, uint64_t now_ms)
 	if (c->own.changed.is_used)
 		c->own.changed = (struct lb_page_set){};
 	if (peers)
-		conversations_tell_news(c, peers);
+		conversations_tell_updates(c, peers);
 	else
-		c->own.news_first = c->news_told = c->own.news_end;
+		c->own.updates_first = c->updates_told = c->own.updates_end;
 	c->has_begun = true;
 	conversations_compare(c, now_ms);
 }

@@ -4,15 +4,15 @@
  * a filter with those of its peers (filter.h).
  *
  *	owner                                             peer
- *	  --- NEWS: hashes that have come or gone ------->    in two ticks, against loss
+ *	  --- UPDATES: hashes that have come or gone ------->    in two ticks, against loss
  *	  --- SUMMARY: the digests of all groups -------->    each second
  *	  <-- DIGESTS of the pages of groups that differ -
  *	  --- PAGES that differ ------------------------->
  *	  <-- HELLO: send the summary now ----------------    until a summary has matched
  *
- * NEWS only make it quick. The comparison repairs any difference, whatever has caused it. So there
- * are no sessions and no sequence numbers, and a daemon that goes on with the flows and the filter
- * of the previous one sends and loses nothing.
+ * UPDATES only make it quick. The comparison repairs any difference, whatever has caused it. So
+ * there are no sessions and no sequence numbers, and a daemon that goes on with the flows and the
+ * filter of the previous one sends and loses nothing.
  *
  * One tick sends at most LB_CONVERSATIONS_TICK_MESSAGES messages, and 12 of them to one peer. What
  * does not fit waits as a set of pages, so its memory is bounded too.

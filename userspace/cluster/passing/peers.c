@@ -374,8 +374,8 @@ static bool peers_has_new_macs(const struct lb_hello *was, const struct lb_hello
 	return false;
 }
 
-static void peers_take_news(struct lb_peers *p, struct lb_passing_peer *peer,
-			    const struct lb_hello *hello, uint64_t now_ns)
+static void peers_take_updates(struct lb_peers *p, struct lb_passing_peer *peer,
+			       const struct lb_hello *hello, uint64_t now_ns)
 {
 	const struct lb_hello *was = &peer->hello;
 	const bool restarted = was->version >> 32 != hello->version >> 32;
@@ -411,7 +411,7 @@ int lb_peers_on_hello(struct lb_peers *p, uint64_t id, const uint8_t *bytes, siz
 	if (hello.version >> 32 == peer->hello.version >> 32 && hello.version < peer->hello.version)
 		return 0;
 	if (hello.version != peer->hello.version)
-		peers_take_news(p, peer, &hello, now_ns);
+		peers_take_updates(p, peer, &hello, now_ns);
 	if (!peer->knows_us && hello.heard == p->own.version) {
 		peer->knows_us = true;
 		peers_search_again(peer);

@@ -551,7 +551,7 @@ int lb_takeover_state_write(struct lb_service *s, bool counters)
 	}
 	lb_service_let_go(s);
 	if (!counters)
-		json_object_set_new(root, "bans", lb_bans_export_news(s));
+		json_object_set_new(root, "bans", lb_bans_export_updates(s));
 	json_object_set_new(root, "xdp", lb_takeover_xdp_write(s->xdp));
 	if (!counters)
 		json_object_set_new(root, "watched", lb_takeover_backends_write(s->backends));

@@ -388,7 +388,7 @@ static void takeover_take_flow(struct lb_takeover *t, struct lb_service *s)
 	(void)lb_takeover_send(t->fd, LB_TAKEOVER_TOOK, &took, sizeof(took), NULL, 0);
 }
 
-static void takeover_take_news(struct lb_takeover *t, struct lb_service *s)
+static void takeover_take_updates(struct lb_takeover *t, struct lb_service *s)
 {
 	if (t->message.kind == LB_TAKEOVER_FLOW || t->message.kind == LB_TAKEOVER_WAITER)
 		takeover_take_flow(t, s);
@@ -405,7 +405,7 @@ bool lb_takeover_look(struct lb_takeover *t, struct lb_service *s)
 	int err = lb_takeover_recv(t->fd, &t->message);
 
 	if (!err)
-		takeover_take_news(t, s);
+		takeover_take_updates(t, s);
 	lb_takeover_message_fini(&t->message);
 	if (!err || err == -ETIMEDOUT)
 		return true;

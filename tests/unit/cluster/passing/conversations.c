@@ -259,7 +259,7 @@ static void the_next_tick_tells_of_a_flow_and_of_its_end(void **state)
 	assert_exact(a);
 }
 
-static void lost_news_come_a_tick_later_or_with_the_next_summary(void **state)
+static void lost_updates_come_a_tick_later_or_with_the_next_summary(void **state)
 {
 	begin(2, 2, 2, LB_FILTER_BITS_MIN);
 	for (uint32_t lost = 1; lost <= 2; lost++) {
@@ -538,7 +538,7 @@ int main(void)
 #define TEST(name) cmocka_unit_test_teardown(name, end)
 	const struct CMUnitTest tests[] = {
 		TEST(the_next_tick_tells_of_a_flow_and_of_its_end),
-		TEST(lost_news_come_a_tick_later_or_with_the_next_summary),
+		TEST(lost_updates_come_a_tick_later_or_with_the_next_summary),
 		TEST(idle_nodes_send_one_message_a_second_to_each_peer),
 		TEST(new_daemons_leave_no_gap_and_send_no_flow_again),
 		TEST(a_rebooted_node_has_a_full_default_table_within_4_s),

@@ -60,8 +60,8 @@ static bool run(uint32_t ticks)
 
 	while (ticks--) {
 		has_begun = lb_own_flows_follow(t.own, t.now_ms += LB_CONVERSATIONS_TICK_MS);
-		t.changes += t.set->news_end - t.set->news_first;
-		t.set->news_first = t.set->news_end;
+		t.changes += t.set->updates_end - t.set->updates_first;
+		t.set->updates_first = t.set->updates_end;
 	}
 	return has_begun;
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* Three sticky tables in a ring of heirs, each with other clocks. */
-#include "backend/balance/sticky_news.h"
+#include "backend/balance/sticky_update.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -21,7 +21,7 @@ static struct lb_rule_config rule;
 static struct node {
 	struct lb_sticky *table;
 	struct lb_sticky_time now;
-	struct lb_sticky_news *sent; /* on its way to the heir; it does not age there */
+	struct lb_sticky_update *sent; /* on its way to the heir; it does not age there */
 	size_t sent_count;
 	bool cut_off;      /* it can send nothing */
 	uint64_t unusable; /* the identity of a backend that is down here */
@@ -57,17 +57,17 @@ static int tear_down(void **state)
 	return 0;
 }
 
-static bool tell(void *node, const struct lb_sticky_news *news)
+static bool tell(void *node, const struct lb_sticky_update *update)
 {
 	struct node *n = node;
 
 	if (n->cut_off || n->sent_count == 5000)
 		return false;
 	told++;
-	return !LB_ARRAY_APPEND(n->sent, n->sent_count, *news);
+	return !LB_ARRAY_APPEND(n->sent, n->sent_count, *update);
 }
 
-/* Lets time pass. Returns how much news has been sent meanwhile. */
+/* Lets time pass. Returns how many updates have been sent meanwhile. */
 static size_t run(uint64_t ms)
 {
 	const size_t before = told;
@@ -131,7 +131,7 @@ static uint64_t backends_of(uint32_t client)
 	       backend_at(&nodes[2], client);
 }
 
-static void news_goes_once_around_and_expires_everywhere(void **state)
+static void an_update_goes_once_around_and_expires_everywhere(void **state)
 {
 	visit(&nodes[0], 1, &one);
 	assert_int_equal(run(1000), NODES);
@@ -170,7 +170,7 @@ static void a_move_wins_although_its_clock_is_behind(void **state)
 	lb_sticky_release(&c, nodes[0].now.ms);
 }
 
-static void a_trial_is_no_news(void **state)
+static void a_trial_is_no_update(void **state)
 {
 	struct lb_sticky_client *c = open_flow(&nodes[0], 1, &one);
 
@@ -333,10 +333,10 @@ static void random_histories_end_in_agreement_and_silence(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		TEST(news_goes_once_around_and_expires_everywhere),
+		TEST(an_update_goes_once_around_and_expires_everywhere),
 		TEST(use_on_one_node_keeps_a_client_on_all),
 		TEST(a_move_wins_although_its_clock_is_behind),
-		TEST(a_trial_is_no_news),
+		TEST(a_trial_is_no_update),
 		TEST(of_two_first_choices_the_one_with_a_flow_wins_or_else_the_later),
 		TEST(a_node_keeps_its_backend_if_the_other_is_unusable_there),
 		TEST(a_cleared_client_does_not_come_back),

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See sticky_news.h. Workers only queue a client's key. It gets its version when the news is told,
- * or when other news meets it. No news may be lost: a walk finds what the queue could not take.
+ * See sticky_update.h. Workers only queue a client's key. It gets its version when its update is
+ * told, or when another update meets it. No update may be lost: a walk finds what the queue could
+ * not take.
  */
-#include "backend/balance/sticky_news.h"
+#include "backend/balance/sticky_update.h"
 
 #include <string.h>
 #include <sys/param.h>
@@ -20,18 +21,18 @@
 /* The version of a backend that no node has chosen. */
 #define ADOPTED 1u
 
-static struct sticky_in_cluster *news_of(struct lb_sticky_client *c)
+static struct sticky_in_cluster *update_of(struct lb_sticky_client *c)
 {
 	return lb_container_of(c, struct sticky_in_cluster, client);
 }
 
 /* Other nodes hear of a move only when its trial has succeeded. */
-static uint64_t news_backend_of(const struct lb_sticky_client *c)
+static uint64_t update_backend_of(const struct lb_sticky_client *c)
 {
 	return c->proven ?: c->backend;
 }
 
-static int64_t news_use_ms(const struct lb_sticky *t)
+static int64_t update_use_ms(const struct lb_sticky *t)
 {
 	return (int64_t)MAX(t->config.ttl_ms / USES_PER_TTL, USE_MS_MIN);
 }
@@ -44,19 +45,19 @@ void lb_sticky_join_cluster(struct lb_sticky *t)
 /* --- changes on this node --------------------------------------------------------------------- */
 
 /* The walk that is under way may have passed some clients already, so it takes two. */
-static void news_hurry(struct sticky_outbox *out)
+static void update_hurry(struct sticky_outbox *out)
 {
 	out->hurried_walks = 2;
 }
 
-static void news_queue(struct sticky_in_cluster *s)
+static void update_queue(struct sticky_in_cluster *s)
 {
 	struct sticky_outbox *out = &s->client.table->outbox;
 
 	if (s->queued || !s->client.listed)
 		return;
 	if (out->queued == QUEUE_MAX || LB_ARRAY_GROW(out->queue, out->queued)) {
-		news_hurry(out);
+		update_hurry(out);
 		return;
 	}
 	memcpy(out->queue[out->queued++].key, s->client.item.key32, sizeof(lb_mapped_ip));
@@ -64,7 +65,7 @@ static void news_queue(struct sticky_in_cluster *s)
 }
 
 /* Makes <backend> this node's choice, which wins over all that it knows. */
-static void news_choose(struct sticky_in_cluster *s, uint64_t backend, uint64_t real_ms)
+static void update_choose(struct sticky_in_cluster *s, uint64_t backend, uint64_t real_ms)
 {
 	s->moved = s->version != 0;
 	s->backend = backend;
@@ -73,45 +74,45 @@ static void news_choose(struct sticky_in_cluster *s, uint64_t backend, uint64_t 
 	s->untold = true;
 }
 
-static bool news_has_chosen(const struct sticky_in_cluster *s)
+static bool update_has_chosen(const struct sticky_in_cluster *s)
 {
-	return news_backend_of(&s->client) && news_backend_of(&s->client) != s->backend;
+	return update_backend_of(&s->client) && update_backend_of(&s->client) != s->backend;
 }
 
-static void news_catch_up(struct sticky_in_cluster *s, uint64_t real_ms)
+static void update_catch_up(struct sticky_in_cluster *s, uint64_t real_ms)
 {
-	if (news_has_chosen(s))
-		news_choose(s, news_backend_of(&s->client), real_ms);
+	if (update_has_chosen(s))
+		update_choose(s, update_backend_of(&s->client), real_ms);
 }
 
 void lb_sticky_note_backend(struct lb_sticky_client *c)
 {
-	if (c->table->in_cluster && news_has_chosen(news_of(c)))
-		news_queue(news_of(c));
+	if (c->table->in_cluster && update_has_chosen(update_of(c)))
+		update_queue(update_of(c));
 }
 
 void lb_sticky_note_adoption(struct lb_sticky_client *c)
 {
-	if (!c->table->in_cluster || !c->backend || news_of(c)->version)
+	if (!c->table->in_cluster || !c->backend || update_of(c)->version)
 		return;
-	news_of(c)->backend = c->backend;
-	news_of(c)->version = ADOPTED;
-	news_of(c)->untold = true;
+	update_of(c)->backend = c->backend;
+	update_of(c)->version = ADOPTED;
+	update_of(c)->untold = true;
 }
 
 void lb_sticky_note_use(struct lb_sticky_client *c, uint64_t now_ms)
 {
-	if (c->table->in_cluster && news_of(c)->version &&
-	    sticky_since(news_of(c)->used_ms, now_ms) >= news_use_ms(c->table))
-		news_queue(news_of(c));
+	if (c->table->in_cluster && update_of(c)->version &&
+	    sticky_since(update_of(c)->used_ms, now_ms) >= update_use_ms(c->table))
+		update_queue(update_of(c));
 }
 
 void lb_sticky_note_clearing(struct lb_sticky_client *c, uint64_t real_ms)
 {
 	if (!c->table->in_cluster)
 		return;
-	news_choose(news_of(c), 0, real_ms);
-	news_queue(news_of(c));
+	update_choose(update_of(c), 0, real_ms);
+	update_queue(update_of(c));
 }
 
 bool lb_sticky_stays_cleared(const struct lb_sticky_client *c)
@@ -126,30 +127,30 @@ bool lb_sticky_stays_cleared(const struct lb_sticky_client *c)
 struct telling {
 	struct lb_sticky *t;
 	struct lb_sticky_time now;
-	bool (*tell)(void *arg, const struct lb_sticky_news *n);
+	bool (*tell)(void *arg, const struct lb_sticky_update *n);
 	void *arg;
 };
 
-/* Tells the client's news, if it has any. That may free the client. False: tell() has refused. */
-static bool news_tell_one(const struct telling *to, struct lb_sticky_client *c)
+/* Tells the client's update, if it has one. That may free the client. False: tell() has refused. */
+static bool update_tell_one(const struct telling *to, struct lb_sticky_client *c)
 {
 	const uint64_t used_ms = c->flows ? to->now.ms : c->idle_ms;
-	struct sticky_in_cluster *s = news_of(c);
+	struct sticky_in_cluster *s = update_of(c);
 	struct lb_sticky *t = to->t;
-	struct lb_sticky_news n;
+	struct lb_sticky_update n;
 
 	if (sticky_has_expired(t, c, to->now.ms)) {
 		lb_sticky_remove(t, c);
 		return true;
 	}
-	news_catch_up(s, to->now.real_ms);
+	update_catch_up(s, to->now.real_ms);
 	/* A backend that the client has lost by a failure or a drain is this node's own affair. */
-	if (!s->version || s->backend != news_backend_of(c))
+	if (!s->version || s->backend != update_backend_of(c))
 		return true;
 	if (!s->untold && s->round == t->outbox.round &&
-	    sticky_since(s->used_ms, used_ms) < news_use_ms(t))
+	    sticky_since(s->used_ms, used_ms) < update_use_ms(t))
 		return true;
-	n = (struct lb_sticky_news){
+	n = (struct lb_sticky_update){
 		.backend = s->backend,
 		.version = s->version,
 		.idle_ms = (uint64_t)MAX(sticky_since(used_ms, to->now.ms), 0),
@@ -168,7 +169,7 @@ static bool news_tell_one(const struct telling *to, struct lb_sticky_client *c)
 }
 
 /* Each of the two steps returns 1 if more is left, 0 if not, and -1 if tell() has refused. */
-static int news_step_queue(const struct telling *to)
+static int update_step_queue(const struct telling *to)
 {
 	struct sticky_outbox *out = &to->t->outbox;
 
@@ -177,16 +178,16 @@ static int news_step_queue(const struct telling *to)
 
 		if (!c)
 			continue;
-		news_of(c)->queued = false;
-		if (!news_tell_one(to, c)) {
-			news_queue(news_of(c));
+		update_of(c)->queued = false;
+		if (!update_tell_one(to, c)) {
+			update_queue(update_of(c));
 			return -1;
 		}
 	}
 	return out->queued != 0;
 }
 
-static int news_step_walk(const struct telling *to, size_t *chains)
+static int update_step_walk(const struct telling *to, size_t *chains)
 {
 	struct sticky_outbox *out = &to->t->outbox;
 
@@ -194,7 +195,7 @@ static int news_step_walk(const struct telling *to, size_t *chains)
 		for (struct lb_hash_item *item = to->t->listed.chains[out->chain], *next; item;
 		     item = next) {
 			next = item->next;
-			if (!news_tell_one(to, sticky_client_at(item)))
+			if (!update_tell_one(to, sticky_client_at(item)))
 				return -1;
 		}
 		if (++out->chain < to->t->listed.chains_count)
@@ -205,10 +206,10 @@ static int news_step_walk(const struct telling *to, size_t *chains)
 	return *chains != 0;
 }
 
-/* Returns how many chains are due. A usual walk takes news_use_ms(), for clients with flows. */
-static size_t news_pace(struct lb_sticky *t, uint64_t now_ms)
+/* Returns how many chains are due. A usual walk takes update_use_ms(), for clients with flows. */
+static size_t update_pace(struct lb_sticky *t, uint64_t now_ms)
 {
-	const uint64_t all = t->listed.chains_count, use_ms = (uint64_t)news_use_ms(t);
+	const uint64_t all = t->listed.chains_count, use_ms = (uint64_t)update_use_ms(t);
 	uint64_t due = all * MIN(now_ms - t->outbox.walked_ms, use_ms) / use_ms;
 
 	if (t->outbox.hurried_walks)
@@ -219,7 +220,7 @@ static size_t news_pace(struct lb_sticky *t, uint64_t now_ms)
 }
 
 void lb_sticky_tell(struct lb_sticky *t, struct lb_sticky_time now,
-		    bool (*tell)(void *arg, const struct lb_sticky_news *n), void *arg)
+		    bool (*tell)(void *arg, const struct lb_sticky_update *n), void *arg)
 {
 	const struct telling to = {t, now, tell, arg};
 	size_t chains = 0;
@@ -228,14 +229,14 @@ void lb_sticky_tell(struct lb_sticky *t, struct lb_sticky_time now,
 	/* Workers may fill the queue as fast as this empties it. */
 	for (unsigned int i = 0; more > 0 && i < QUEUE_MAX / STICKY_STEP; i++) {
 		pthread_mutex_lock(&t->lock);
-		more = news_step_queue(&to);
+		more = update_step_queue(&to);
 		if (!more)
-			chains = news_pace(t, now.ms);
+			chains = update_pace(t, now.ms);
 		pthread_mutex_unlock(&t->lock);
 	}
 	while (chains && more >= 0) {
 		pthread_mutex_lock(&t->lock);
-		more = news_step_walk(&to, &chains);
+		more = update_step_walk(&to, &chains);
 		pthread_mutex_unlock(&t->lock);
 	}
 }
@@ -244,29 +245,29 @@ void lb_sticky_tell_again(struct lb_sticky *t)
 {
 	pthread_mutex_lock(&t->lock);
 	t->outbox.round++;
-	news_hurry(&t->outbox);
+	update_hurry(&t->outbox);
 	pthread_mutex_unlock(&t->lock);
 }
 
 /* --- learning --------------------------------------------------------------------------------- */
 
-bool lb_sticky_contradicts(struct lb_sticky *t, const struct lb_sticky_news *n)
+bool lb_sticky_contradicts(struct lb_sticky *t, const struct lb_sticky_update *n)
 {
 	const struct lb_sticky_client *c;
 	uint64_t own;
 
 	pthread_mutex_lock(&t->lock);
 	c = sticky_find(t, n->key);
-	own = c ? news_backend_of(c) : 0;
+	own = c ? update_backend_of(c) : 0;
 	pthread_mutex_unlock(&t->lock);
 	return own && n->backend && own != n->backend;
 }
 
 /*
- * Puts an idle client at the end of the list that fits its time better. Fresh news keeps the order.
- * Old news comes in any order, and the walk removes its clients when they have expired.
+ * Puts an idle client at the end of the list that fits its time better. Fresh updates keep the
+ * order. Old ones come in any order, and the walk removes their clients when they have expired.
  */
-static void news_set_idle(struct lb_sticky *t, struct lb_sticky_client *c, uint64_t used_ms)
+static void update_set_idle(struct lb_sticky *t, struct lb_sticky_client *c, uint64_t used_ms)
 {
 	struct lb_list *before = &t->idle;
 
@@ -280,8 +281,8 @@ static void news_set_idle(struct lb_sticky *t, struct lb_sticky_client *c, uint6
 }
 
 /* A full table takes a client only in place of one that has been idle for longer. */
-static struct lb_sticky_client *news_add(struct lb_sticky *t, const lb_mapped_ip key,
-					 uint64_t used_ms)
+static struct lb_sticky_client *update_add(struct lb_sticky *t, const lb_mapped_ip key,
+					   uint64_t used_ms)
 {
 	struct lb_sticky_client *c;
 
@@ -290,24 +291,24 @@ static struct lb_sticky_client *news_add(struct lb_sticky *t, const lb_mapped_ip
 		return NULL;
 	c = lb_sticky_make_room(t) ? lb_sticky_add(t, key) : NULL;
 	if (c)
-		news_set_idle(t, c, used_ms);
+		update_set_idle(t, c, used_ms);
 	return c;
 }
 
-static void news_pass_on(struct sticky_in_cluster *s, const struct lb_sticky_news *n)
+static void update_pass_on(struct sticky_in_cluster *s, const struct lb_sticky_update *n)
 {
 	const uint8_t hops = (uint8_t)MIN(n->hops + 1u, LB_STICKY_HOPS_MAX);
 
 	s->hops = s->untold ? MIN(s->hops, hops) : hops;
 	s->untold = true;
-	news_queue(s);
+	update_queue(s);
 }
 
-static void news_learn_choice(struct sticky_in_cluster *s, const struct lb_sticky_news *n,
-			      bool unusable, uint64_t real_ms)
+static void update_learn_choice(struct sticky_in_cluster *s, const struct lb_sticky_update *n,
+				bool unusable, uint64_t real_ms)
 {
 	struct lb_sticky_client *c = &s->client;
-	const uint64_t own = news_backend_of(c);
+	const uint64_t own = update_backend_of(c);
 	const bool contradicts = own && n->backend && own != n->backend;
 
 	s->version = n->version;
@@ -315,19 +316,19 @@ static void news_learn_choice(struct sticky_in_cluster *s, const struct lb_stick
 		/* Our backend may be unusable there. So the answer waits for the next use. */
 		s->version++;
 	} else if (contradicts && c->flows && !n->moved) {
-		news_choose(s, own, real_ms);
-		news_queue(s);
+		update_choose(s, own, real_ms);
+		update_queue(s);
 	} else {
 		s->backend = n->backend;
 		s->moved = n->moved;
 		if (own != n->backend)
 			lb_sticky_set_backend(c->table, c, n->backend);
-		news_pass_on(s, n);
+		update_pass_on(s, n);
 	}
 }
 
-static void news_learn(struct lb_sticky *t, const struct lb_sticky_news *n, bool unusable,
-		       struct lb_sticky_time now)
+static void update_learn(struct lb_sticky *t, const struct lb_sticky_update *n, bool unusable,
+			 struct lb_sticky_time now)
 {
 	struct lb_sticky_client *c = sticky_find(t, n->key);
 	const uint64_t used_ms = now.ms - n->idle_ms;
@@ -336,25 +337,25 @@ static void news_learn(struct lb_sticky *t, const struct lb_sticky_news *n, bool
 	if (c && sticky_has_expired(t, c, now.ms))
 		lb_sticky_remove(t, LB_TAKE_PTR(c));
 	if (!c && n->idle_ms < t->config.ttl_ms)
-		c = news_add(t, n->key, used_ms);
+		c = update_add(t, n->key, used_ms);
 	if (!c)
 		return;
-	s = news_of(c);
-	news_catch_up(s, now.real_ms);
+	s = update_of(c);
+	update_catch_up(s, now.real_ms);
 	if (n->version > s->version || (n->version == s->version && n->backend > s->backend))
-		news_learn_choice(s, n, unusable, now.real_ms);
-	/* The time on the way makes a use look later, so our own news must not count as one. */
-	if (!c->flows && sticky_since(c->idle_ms, used_ms) > news_use_ms(t) / 2) {
-		news_set_idle(t, c, used_ms);
-		news_pass_on(s, n);
+		update_learn_choice(s, n, unusable, now.real_ms);
+	/* The time on the way makes a use look later, so our own update must not count as one. */
+	if (!c->flows && sticky_since(c->idle_ms, used_ms) > update_use_ms(t) / 2) {
+		update_set_idle(t, c, used_ms);
+		update_pass_on(s, n);
 	}
 }
 
-void lb_sticky_learn(struct lb_sticky *t, const struct lb_sticky_news *n, bool unusable,
+void lb_sticky_learn(struct lb_sticky *t, const struct lb_sticky_update *n, bool unusable,
 		     struct lb_sticky_time now)
 {
 	pthread_mutex_lock(&t->lock);
 	if (t->config.enabled && n->version && n->bits == sticky_bits_of(t, n->key))
-		news_learn(t, n, unusable, now);
+		update_learn(t, n, unusable, now);
 	pthread_mutex_unlock(&t->lock);
 }
