@@ -8,7 +8,8 @@
  * A subject is a backend together with the way it is checked. A hash of subject and node chooses
  * LB_PEER_HEALTH_CHECKERS of the present nodes as its checkers. They check the backend in any case,
  * and send each result to all other nodes. Another node skips a check that is due if
- *  - a checker has sent a result that is not older than the subject's time (lb_peer_health_watch()),
+ *  - a checker has sent a result that is not older than the subject's time
+ *    (lb_peer_health_watch()),
  *  - and the latest result of each checker within that time agrees with this node's own view.
  * So a lying node, or one behind a partition, changes no other node's view. If all checkers are
  * wrong, the other nodes notice when connections fail or fall silent.

@@ -95,9 +95,7 @@ bool lb_sticky_make_room(struct lb_sticky *t);
 /* Gives the client a proven backend, or with 0 none. */
 void lb_sticky_set_backend(struct lb_sticky *t, struct lb_sticky_client *c, uint64_t identity);
 
-/*
- * --- sticky_update.c; these do nothing for a table that is in no cluster ------------------------
- */
+/* --- sticky_update.c; these do nothing for a table that is in no cluster ---------------------- */
 
 /* The client's backend may have changed. */
 void lb_sticky_note_backend(struct lb_sticky_client *c);

@@ -29,10 +29,7 @@
 #define SLOW_STEPS   20u
 #define SLOW_STEP_MS 50u
 
-/*
- * --- other nodes (cluster/peer_health)
- * ------------------------------------------------------------
- */
+/* --- other nodes (cluster/peer_health) -------------------------------------------------------- */
 
 static struct lb_check_target health_target_of(const struct watched *w)
 {

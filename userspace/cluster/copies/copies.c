@@ -96,10 +96,7 @@ static void copies_copy_report(struct lb_copies_report *to, const struct lb_copi
 		       from->sources_count * sizeof(from->sources[0]));
 }
 
-/*
- * --- what the replicator asks for
- * -----------------------------------------------------------------
- */
+/* --- what the replicator asks for ------------------------------------------------------------- */
 
 #define CALL_HANDLERS(c, fn, ...)                                                              \
 	for (struct lb_replica_handler **h = (c)->handlers; h < (c)->handlers + LB_COPY_KINDS; \

@@ -7,7 +7,7 @@
  *	SUMMARY   (digest 4)*                                   of each group
  *	DIGESTS   (group 1 | count 1 | (page 1 | digest 4)*)*   pages rise; the others have 0
  *	PAGES     (page 2 | count 2 | (low 4)*)*                low parts rise
- *	UPDATES      (present 1 | hash 5)*
+ *	UPDATES   (present 1 | hash 5)*
  */
 #include "cluster/passing/conversations.h"
 
@@ -52,8 +52,7 @@ struct lb_conversations {
 	lb_conversations_say_fn say;
 	void *arg;
 	bool has_begun;
-	uint32_t
-		updates_told; /* the updates before this one were sent once, and wait for their repeat */
+	uint32_t updates_told; /* those before this one were sent once, and wait for their repeat */
 	uint32_t next_slot; /* whose turn it is */
 	struct peer peers[LB_FILTER_PEERS];
 	struct lb_announced own;

@@ -4,7 +4,7 @@
  * a filter with those of its peers (filter.h).
  *
  *	owner                                             peer
- *	  --- UPDATES: hashes that have come or gone ------->    in two ticks, against loss
+ *	  --- UPDATES: hashes that have come or gone ---->    in two ticks, against loss
  *	  --- SUMMARY: the digests of all groups -------->    each second
  *	  <-- DIGESTS of the pages of groups that differ -
  *	  --- PAGES that differ ------------------------->

@@ -223,10 +223,7 @@ static inline void sim_verify(const struct sim_node *n, const struct lb_copy *co
 		  flow, (long long)error_ms);
 }
 
-/*
- * --- what a replicator asks for
- * -------------------------------------------------------------------
- */
+/* --- what a replicator asks for --------------------------------------------------------------- */
 
 static inline void sim_send(void *arg, uint64_t id, const uint8_t *bytes, size_t len)
 {
