@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See difference.h. A key of a rule that is not named here needs a new daemon. So a new key is safe
- * until its author has made it work live; test_reload_keys.py fails until then.
+ * See difference.h. Every key of a rule may change while the rule serves. test_reload_keys.py fails
+ * for a new key until its author has shown that.
  */
 #include "service/difference.h"
 
@@ -22,59 +22,9 @@
 
 #define PATH_BYTES 512
 
-/* Keys of a rule that may change while it serves. */
-static const char *const live[] = {
-	"listen",
-	"nonlocal_bind",
-	"protocol",
-	"udp",
-	"backends",
-	"resolve",
-	"balance",
-	"hash_by",
-	"sticky",
-	"acceleration",
-	"same_host_bypass",
-	"backends_probe_mtu",
-	"timeouts",
-	"retries",
-	"redispatch",
-	"affinity_retries",
-	"affinity_waits",
-	"queue",
-	"rule_queue",
-	"shared_limits",
-	"max_connections",
-	"backend_connection_limit",
-	"client_connection_limit",
-	"connection_limits",
-	"source",
-	"proxy_protocol",
-	"accept_proxy_protocol",
-	"bandwidth_limit",
-	"health_check",
-	"passive_health",
-	"on_down",
-	"on_up",
-	"backups",
-	"allow_list",
-	"deny_list",
-	"allow_list_file",
-	"deny_list_file",
-	"acl_reset",
-	"acl_cut_existing",
-	"rate_limit",
-	"tls",
-	"backend_tls",
-	"missing_close_notify",
-	"sni",
-	"routes",
-	"without_tls",
-};
-
 /*
- * The same for the other keys. `acceleration` is only the default of rules here, and the rules
- * report their own changes.
+ * Keys outside of the rules that may change while the daemon serves. `acceleration` is only the
+ * default of rules here, and the rules report their own changes.
  */
 static const char *const live_at_top[] = {
 	"log",        "access_log", "acceleration", "shutdown_delay_ms",
@@ -219,7 +169,6 @@ static void difference_walk_tls_files(struct walk *w, const char *block,
 {
 	char text[PATH_MAX + 64] = "", date[32];
 
-	w->kind = LB_DIFFERENCE_CHANGED;
 	for (size_t i = 0; i < is->count; i++) {
 		const time_t end = (time_t)is->all[i].end;
 		struct tm tm;
@@ -315,7 +264,6 @@ static void difference_walk_check_files(struct walk *w, const char *prefix,
 {
 	char path[2 * PATH_BYTES];
 
-	w->kind = LB_DIFFERENCE_CHANGED;
 	snprintf(path, sizeof(path), "%shealth_check.password_file", prefix);
 	if (lb_difference_has_new_password(was, is))
 		difference_report_entry(w, path, NULL, "the password has changed");
@@ -495,6 +443,7 @@ static void difference_walk_rule(struct walk *w, const struct lb_rule_config *wa
 
 	if (difference_is_shared(was, is))
 		return;
+	w->kind = LB_DIFFERENCE_CHANGED;
 	w->rule = is->name;
 	w->by_order = difference_is_by_order(is);
 	for (size_t i = 0; i < block->count; i++) {
@@ -507,9 +456,6 @@ static void difference_walk_rule(struct walk *w, const struct lb_rule_config *wa
 		/* A backend may have new files although its keys are the same. */
 		if (!has_backends && lb_schema_is_key_equal(key, was, is))
 			continue;
-		w->kind = difference_is_one_of(key->name, live, LB_ARRAY_SIZE(live))
-				  ? LB_DIFFERENCE_CHANGED
-				  : LB_DIFFERENCE_REFUSED;
 		if (!strcmp(key->name, "backends"))
 			difference_walk_backends(w, "backends",
 						 (struct list){was->backends, was->backends_count},
@@ -519,7 +465,6 @@ static void difference_walk_rule(struct walk *w, const struct lb_rule_config *wa
 		else
 			difference_walk_key(w, key, "", was, is);
 	}
-	w->kind = LB_DIFFERENCE_CHANGED;
 	difference_walk_list_file(w, "allow_list_file", &was->allow_file, &is->allow_file);
 	difference_walk_list_file(w, "deny_list_file", &was->deny_file, &is->deny_file);
 	difference_walk_check_files(w, "", was, is);
@@ -656,8 +601,6 @@ int lb_difference_find(const struct lb_config *first, const struct lb_config *wa
 
 void lb_difference_print(const struct lb_difference *d, FILE *out)
 {
-	if (d->kind == LB_DIFFERENCE_REFUSED)
-		fputs("refused because of ", out);
 	if (d->rule)
 		fprintf(out, "rule %s: ", d->rule);
 	if (d->kind == LB_DIFFERENCE_ADDED)
@@ -676,6 +619,4 @@ void lb_difference_print(const struct lb_difference *d, FILE *out)
 		fprintf(out, "%s: %s -> %s", d->key, d->was, d->is);
 	if (d->kind == LB_DIFFERENCE_RESTART)
 		fprintf(out, " (needs `lbctl upgrade` or a restart; %s stays in force)", d->was);
-	else if (d->kind == LB_DIFFERENCE_REFUSED)
-		fputs("; run `lbctl upgrade`", out);
 }

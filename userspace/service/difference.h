@@ -12,8 +12,7 @@ enum lb_difference_kind {
 	LB_DIFFERENCE_CHANGED = 0, /* takes effect at once */
 	/* the key stays as it was until a restart; other changes take effect */
 	LB_DIFFERENCE_RESTART,
-	LB_DIFFERENCE_REFUSED, /* a rule in service cannot change this: the reload is refused */
-	LB_DIFFERENCE_ADDED,   /* the rule is new */
+	LB_DIFFERENCE_ADDED, /* the rule is new */
 	/* the rule is removed: its flows have <drain_ms> to end by themselves */
 	LB_DIFFERENCE_REMOVED,
 };

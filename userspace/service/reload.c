@@ -52,7 +52,7 @@ struct audience {
 /* The differences from the configuration in force, while they are told. */
 struct tally {
 	struct audience to;
-	unsigned int all, changed, added, removed, refused;
+	unsigned int all, changed, added, removed;
 };
 
 struct plan {
@@ -147,9 +147,7 @@ static void reload_log_difference(const struct lb_difference *d)
 	lb_difference_print(d, out);
 	if (fclose(out) || !text)
 		return;
-	if (d->kind == LB_DIFFERENCE_REFUSED)
-		lb_err("reload: %s", text);
-	else if (d->kind == LB_DIFFERENCE_RESTART)
+	if (d->kind == LB_DIFFERENCE_RESTART)
 		lb_warn("reload: %s", text);
 	else
 		lb_info("reload: %s", text);
@@ -163,7 +161,6 @@ static void reload_on_difference(void *arg, const struct lb_difference *d)
 	t->changed += d->kind == LB_DIFFERENCE_CHANGED;
 	t->added += d->kind == LB_DIFFERENCE_ADDED;
 	t->removed += d->kind == LB_DIFFERENCE_REMOVED;
-	t->refused += d->kind == LB_DIFFERENCE_REFUSED;
 	if (t->to.log)
 		reload_log_difference(d);
 	if (!t->to.out)
@@ -173,7 +170,7 @@ static void reload_on_difference(void *arg, const struct lb_difference *d)
 }
 
 /*
- * Tells and counts what <fresh> would change. Returns 0; -EINVAL when a change is refused; -ENOMEM.
+ * Tells and counts what <fresh> would change. Returns 0 or -ENOMEM.
  * Any other thread than the main one holds the service.
  */
 static int reload_compare(const struct lb_service *s, const struct lb_config *fresh,
@@ -183,7 +180,7 @@ static int reload_compare(const struct lb_service *s, const struct lb_config *fr
 
 	if (!err && !t->all && t->to.out)
 		fputs("no changes\n", t->to.out);
-	return err ? err : t->refused ? -EINVAL : 0;
+	return err;
 }
 
 /* --- prepare ---------------------------------------------------------------------------------- */
