@@ -58,7 +58,7 @@ struct lb_admin {
 	struct lb_admin_opts opts;
 	char path[LB_ADMIN_PATH_MAX];
 	struct lb_admin_socket socket;
-	struct lb_admin_socket own; /* see lb_admin_prepare_to_leave() */
+	struct lb_admin_socket own; /* see lb_admin_prepare_hand_over() */
 	struct lb_loop *loop;
 	struct lb_watch watch;
 	struct lb_timer retry; /* armed while accepting is paused */
@@ -68,7 +68,7 @@ struct lb_admin {
 	uint32_t answering; /* atomic: number of clients that are not in state READS */
 	uint32_t changing;  /* atomic: how many of them have <changes> */
 	struct lb_thread thread;
-	bool lingers;              /* after a takeover: see lb_admin_prepare_to_leave() */
+	bool lingers;              /* after a takeover: see lb_admin_prepare_hand_over() */
 	uint64_t left;             /* how often a job has left for another thread */
 	struct lb_completion back; /* how often one has come back */
 };
@@ -230,13 +230,13 @@ void lb_admin_job_wait(struct lb_admin_job *job, uint64_t ms,
 	lb_timer_start(job->loop, &job->timer, ms);
 }
 
-void lb_admin_job_leave(struct lb_admin_job *job, void (*next)(struct lb_admin_job *job))
+void lb_admin_job_defer(struct lb_admin_job *job, void (*next)(struct lb_admin_job *job))
 {
 	job->next = next;
 	job->admin->left++;
 }
 
-void lb_admin_job_stay(struct lb_admin_job *job)
+void lb_admin_job_undefer(struct lb_admin_job *job)
 {
 	job->admin->left--;
 }
@@ -589,7 +589,7 @@ static int admin_open_own(struct lb_admin *a)
 	return lb_admin_socket_open(&a->own, path, SOCK_STREAM, true);
 }
 
-void lb_admin_prepare_to_leave(struct lb_admin *a, bool lingers)
+void lb_admin_prepare_hand_over(struct lb_admin *a, bool lingers)
 {
 	a->lingers = lingers;
 	(void)admin_open_own(a); /* admin_do_move() tries again, when it has freed a descriptor */
@@ -618,7 +618,7 @@ static void admin_do_move(void *arg)
 		admin_do_start(a);
 }
 
-void lb_admin_leave(struct lb_admin *a)
+void lb_admin_hand_over(struct lb_admin *a)
 {
 	/*
 	 * If lb_loop_post() has no memory, this daemon still accepts clients that are meant for the

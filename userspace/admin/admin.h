@@ -47,11 +47,11 @@ bool lb_admin_is_shared(const struct lb_admin *a);
  * Opens a socket for the time after a takeover: see LB_ADMIN_OLDER for a daemon that <lingers>, and
  * LB_ADMIN_ENDING for any other. Its clients wait until one of the next two functions is called.
  */
-void lb_admin_prepare_to_leave(struct lb_admin *a, bool lingers);
+void lb_admin_prepare_hand_over(struct lb_admin *a, bool lingers);
 /* Closes that socket, if it is open. */
 void lb_admin_stay(struct lb_admin *a);
 /* Serves that socket, and leaves the usual one to the next daemon. Connected clients stay. */
-void lb_admin_leave(struct lb_admin *a);
+void lb_admin_hand_over(struct lb_admin *a);
 /* True while a client waits for an answer, or has not read all of it. Any thread. */
 bool lb_admin_is_answering(const struct lb_admin *a);
 /* The same for commands that change something in this daemon. */

@@ -7,11 +7,11 @@
 #include <unistd.h>
 
 #include "admin/job.h"
-#include "admin/leave.h"
 #include "admin/metrics.h"
 #include "admin/overview.h"
 #include "admin/trouble.h"
 #include "admin/udp.h"
+#include "admin/withdraw.h"
 #include "admin/xdp.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
@@ -200,8 +200,8 @@ void lb_admin_answer_status(struct lb_admin_job *job)
 					 lb_admin_udp_status(lb_service_udp(s)));
 	lb_admin_text_add_member(&job->reply, "xdp", lb_admin_xdp_status(lb_service_xdp(s)));
 	lb_admin_text_add_member(&job->reply, "changes", lb_changes_status(s));
-	if (lb_service_leave(s))
-		lb_admin_text_add_member(&job->reply, "leave", lb_admin_leave_status(s));
+	if (lb_service_withdrawal(s))
+		lb_admin_text_add_member(&job->reply, "leave", lb_admin_withdraw_status(s));
 	lb_admin_text_add_member(&job->reply, "trouble", trouble.rows);
 	lb_admin_text_add_member(&job->reply, "trouble_count",
 				 json_integer((json_int_t)trouble.count));

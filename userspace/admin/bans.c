@@ -124,7 +124,7 @@ static void bans_cut(struct lb_admin_job *job)
 	struct lb_flow_visitor cutter = lb_bans_cutter(job->opts->service, &b->ban.prefix);
 
 	cutter.arg = b;
-	lb_admin_job_leave(job, bans_on_cut);
+	lb_admin_job_defer(job, bans_on_cut);
 	lb_flow_visit_start(&b->visit, job->opts->stores, cutter, bans_on_visited);
 }
 

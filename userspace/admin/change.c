@@ -49,10 +49,10 @@ void lb_admin_ask_backends(struct lb_admin_job *job, void (*there)(struct lb_adm
 			   void (*next)(struct lb_admin_job *job))
 {
 	job->there = there;
-	lb_admin_job_leave(job, next);
+	lb_admin_job_defer(job, next);
 	if (!lb_backends_post(job->opts->backends, change_run_there, job))
 		return;
-	lb_admin_job_stay(job);
+	lb_admin_job_undefer(job);
 	lb_admin_job_refuse(job, "out of memory");
 }
 
@@ -105,7 +105,7 @@ void lb_admin_change_backends(struct lb_admin_job *job, void (*there)(struct lb_
 void lb_admin_job_put_off(struct lb_admin_job *job)
 {
 	if (lb_service_successor(job->opts->service))
-		lb_admin_job_refuse(job, LB_ADMIN_HAS_LEFT);
+		lb_admin_job_refuse(job, LB_ADMIN_HANDED_OVER);
 	else if (lb_service_is_draining(job->opts->service))
 		lb_admin_job_refuse(job, LB_ADMIN_GOES_DOWN);
 	else

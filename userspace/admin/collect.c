@@ -192,7 +192,7 @@ int lb_admin_collect(struct lb_collection **ret, struct lb_admin_job *job, bool 
 	c->room = LB_ADMIN_FLOWS_MAX + count * CHUNK_FLOWS;
 	c->shares_count = count;
 	*ret = c;
-	lb_admin_job_leave(job, next);
+	lb_admin_job_defer(job, next);
 	lb_flow_visit_start(&c->visit, job->opts->stores,
 			    (struct lb_flow_visitor){.visit = collect_visit, .arg = c},
 			    collect_done);

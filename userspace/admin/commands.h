@@ -22,10 +22,10 @@ enum lb_command_rights { LB_COMMAND_READ, LB_COMMAND_CHANGE };
 #define LB_ADMIN_LINE_MAX 16384
 
 /* The errors of a daemon that has not carried out a request which may succeed later. */
-#define LB_ADMIN_HAS_LEFT  "another daemon has taken over: ask that one"
-#define LB_ADMIN_GOES_DOWN "the daemon is going down"
-#define LB_ADMIN_IS_BUSY   "the daemon is busy with a reload or an upgrade"
-#define LB_ADMIN_IS_FULL   "too many clients"
+#define LB_ADMIN_HANDED_OVER "another daemon has taken over: ask that one"
+#define LB_ADMIN_GOES_DOWN   "the daemon is going down"
+#define LB_ADMIN_IS_BUSY     "the daemon is busy with a reload or an upgrade"
+#define LB_ADMIN_IS_FULL     "too many clients"
 /* The whole reply with such an <error>, without its newline. */
 #define LB_ADMIN_REFUSAL(error) "{\"ok\":false,\"error\":\"" error "\"}"
 

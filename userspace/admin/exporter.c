@@ -679,7 +679,7 @@ void lb_exporter_resume(struct lb_exporter *e)
 	lb_warn("the metrics address is not in service any more: out of memory");
 }
 
-void lb_exporter_leave(struct lb_exporter *e)
+void lb_exporter_hand_over(struct lb_exporter *e)
 {
 	if (!e->paused)
 		return;

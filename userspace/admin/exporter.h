@@ -77,7 +77,7 @@ void lb_exporter_pause(struct lb_exporter *e);
 void lb_exporter_stop_accepting(struct lb_exporter *e);
 void lb_exporter_resume(struct lb_exporter *e);
 /* Closes the listening socket after lb_exporter_pause(): the other daemon has taken it over. */
-void lb_exporter_leave(struct lb_exporter *e);
+void lb_exporter_hand_over(struct lb_exporter *e);
 
 /* When this returns, <render> is not called any more. *e may be NULL, and becomes NULL. */
 void lb_exporter_close(struct lb_exporter **e);

@@ -348,7 +348,7 @@ void lb_admin_answer_kill(struct lb_admin_job *job)
 	if (!h)
 		return;
 	h->job = job;
-	lb_admin_job_leave(job, flows_on_hunted);
+	lb_admin_job_defer(job, flows_on_hunted);
 	lb_flow_visit_start(&h->visit, job->opts->stores,
 			    (struct lb_flow_visitor){.visit = flows_visit, .arg = h}, flows_done);
 }

@@ -54,9 +54,9 @@ void lb_admin_job_wait(struct lb_admin_job *job, uint64_t ms,
  * Marks the job as away, before another thread gets it. <next> is called when it is back. Admin
  * thread.
  */
-void lb_admin_job_leave(struct lb_admin_job *job, void (*next)(struct lb_admin_job *job));
-/* Undoes lb_admin_job_leave() when the job could not be handed to another thread. */
-void lb_admin_job_stay(struct lb_admin_job *job);
+void lb_admin_job_defer(struct lb_admin_job *job, void (*next)(struct lb_admin_job *job));
+/* Undoes lb_admin_job_defer() when the job could not be handed to another thread. */
+void lb_admin_job_undefer(struct lb_admin_job *job);
 /* Returns the job to the admin thread. Any thread; it must not use the job afterwards. */
 void lb_admin_job_back(struct lb_admin_job *job);
 /* Sends job->reply, which is complete, and frees the job. Admin thread. */

@@ -2,8 +2,8 @@
 /* See survival.h. A scrape must never visit the flows for these metrics. */
 #include "admin/survival.h"
 
-#include "admin/leave.h"
 #include "admin/metrics_text.h"
+#include "admin/withdraw.h"
 #include "base/cleanup.h"
 #include "service/setup.h"
 #include "service/survival.h"
@@ -126,7 +126,7 @@ void lb_admin_add_survival(struct lb_admin_text *reply, struct lb_service *s)
 				  survival_describe_source(&r->copies, &r->copies.sources[i]));
 	lb_admin_text_end_list(reply);
 	lb_admin_text_add_member(reply, "setup", survival_describe_setup(s));
-	lb_admin_text_add_member(reply, "leave", lb_admin_leave_status(s));
+	lb_admin_text_add_member(reply, "leave", lb_admin_withdraw_status(s));
 }
 
 /* --- metrics ---------------------------------------------------------------------------------- */
@@ -192,5 +192,5 @@ void lb_metrics_write_survival(FILE *out, struct lb_service *s)
 	survival_write_passing(out, r);
 	survival_write(out, LB_METRIC_SETUP_FAULTS, setup.count);
 	survival_write(out, LB_METRIC_LEAVING,
-		       lb_leave_phase(lb_service_leave(s)) != LB_LEAVE_NONE);
+		       lb_withdraw_phase(lb_service_withdrawal(s)) != LB_WITHDRAW_NONE);
 }

@@ -18,8 +18,8 @@
 #include "flow/account/access_log.h"
 #include "service/instance.h"
 #include "service/internal.h"
-#include "service/leave.h"
 #include "service/rendezvous.h"
+#include "service/withdraw.h"
 #include "worker.h"
 
 /* Interval at which a drain checks whether all flows have ended. */
@@ -120,7 +120,7 @@ static bool ending_pause(struct lb_run *r)
 	/* systemd sends its signal to a daemon that became the main process during ExecStop=. */
 	if (!lb_run_is_stop(sig) || (sig == LB_RESTART_SIGNAL && r->told))
 		return true;
-	if (r->leaves && !r->service->released && lb_stop_leave_to_heir(r->service))
+	if (r->leaves && !r->service->released && lb_stop_hand_over_to_heir(r->service))
 		return false;
 	if (r->told) {
 		lb_info("second signal: cutting %s",
@@ -144,14 +144,14 @@ static bool ending_goes_on(const struct lb_run *r, bool has_work, uint64_t *idle
  * Takes a step in leaving the cluster, and begins the drain when that is over. Returns false if the
  * last flows stay for the heir, so that there is nothing to drain.
  */
-static bool ending_leaves_or_drains(struct lb_run *r)
+static bool ending_withdraws_or_drains(struct lb_run *r)
 {
 	struct lb_service *s = r->service;
 
-	if (!r->leaves || (!s->left_ms && (s->released || lb_leave_holds_stop(s->leave))))
+	if (!r->leaves || (!s->left_ms && (s->released || lb_withdraw_holds_stop(s->withdrawal))))
 		return true;
 	r->leaves = false;
-	if (!s->left_ms && lb_stop_leave_to_heir(s))
+	if (!s->left_ms && lb_stop_hand_over_to_heir(s))
 		return false;
 	lb_stop_drain(s);
 	return true;
@@ -167,9 +167,9 @@ static void ending_drain(struct lb_run *r)
 	/* Without a run directory, the next daemon could neither take over nor wait for this. */
 	if (r->stands_in && lb_instance_state(r->instance) == LB_INSTANCE_STOPPED)
 		return;
-	if (r->told == SIGUSR2 && !service->left_ms && lb_stop_leave(service))
+	if (r->told == SIGUSR2 && !service->left_ms && lb_stop_hand_over(service))
 		return;
-	r->leaves = r->told && lb_stop_leave_cluster(service);
+	r->leaves = r->told && lb_stop_withdraw(service);
 	if (r->told && !r->leaves)
 		lb_stop_drain(service);
 	lb_info("%s: %s", r->leaves ? "leaving the cluster" : "draining",
@@ -193,7 +193,7 @@ static void ending_drain(struct lb_run *r)
 		moving = lb_takeover_offer_move(r->offer);
 		(void)lb_watchdog_look(&r->watchdog, service, lb_clock_ms());
 		(void)lb_log_flush();
-	} while (ending_pause(r) && ending_leaves_or_drains(r) &&
+	} while (ending_pause(r) && ending_withdraws_or_drains(r) &&
 		 ending_goes_on(r, r->leaves || moving || lb_stop_drain_step(service) || wanted,
 				&idle_ms));
 }

@@ -28,10 +28,10 @@
 #include "service/files.h"
 #include "service/instance.h"
 #include "service/internal.h"
-#include "service/leave.h"
 #include "service/path_watch.h"
 #include "service/reload.h"
 #include "service/rule.h"
+#include "service/withdraw.h"
 #include "tcp/table/entries.h"
 
 /*
@@ -181,12 +181,12 @@ static void run_serve(struct lb_run *r)
 			{.fd = -1},
 			{.fd = grafts ? grafts->grow_fd : -1, .events = POLLIN},
 			{.fd = lb_edit_queue_fd(r->service->edit_queue), .events = POLLIN},
-			{.fd = lb_leave_fd(r->service->leave), .events = POLLIN},
+			{.fd = lb_withdraw_fd(r->service->withdrawal), .events = POLLIN},
 		};
 		int sig, ms = lb_watchdog_look(&r->watchdog, r->service, lb_clock_ms());
 
 		ms = run_min_timeout(ms, lb_path_watch_look(r->paths, r->service, lb_clock_ms()));
-		ms = run_min_timeout(ms, lb_leave_look(r->service->leave));
+		ms = run_min_timeout(ms, lb_withdraw_look(r->service->withdrawal));
 		ms = run_min_timeout(ms, lb_log_flush());
 		lb_takeover_offer_poll(r->offer, fds + 2);
 		/* An edit waits for the end of a takeover, which it would spoil. */

@@ -45,7 +45,7 @@ struct lb_run {
 	int told;          /* the signal that has told the daemon to stop; 0: none has */
 	uint64_t met_ms;   /* when a stand-in last had the previous or the next daemon beside it */
 	bool starts_again; /* the successor has ended, and this process has to serve again */
-	bool leaves;       /* the stop waits for the heir: see service/leave.h */
+	bool leaves;       /* the stop waits for the heir: see service/withdraw.h */
 	uint64_t came_ms;  /* when the last flow of the previous daemon came */
 	struct lb_takeover_offer *offer;
 	struct lb_path_watch *paths;

@@ -47,7 +47,6 @@
 #include "service/edit_queue.h"
 #include "service/instance.h"
 #include "service/internal.h"
-#include "service/leave.h"
 #include "service/listeners.h"
 #include "service/parts/admission.h"
 #include "service/parts/part.h"
@@ -58,6 +57,7 @@
 #include "service/sources.h"
 #include "service/sticky.h"
 #include "service/tls.h"
+#include "service/withdraw.h"
 #include "tcp/nat/rules.h"
 #include "tcp/sockets/sockmap/slots.h"
 #include "tls/shared_tickets.h"
@@ -557,7 +557,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	if (!err)
 		err = lb_tls_secrets_read(s->secrets, lb_cluster_key_file(s->cluster));
 	if (!err)
-		err = lb_parts_cluster_ready(s) ?: lb_leave_open(s);
+		err = lb_parts_cluster_ready(s) ?: lb_withdraw_open(s);
 	if (err)
 		return err;
 	start_tidy_hook(s);

@@ -26,18 +26,18 @@
 #include "service/edit_queue.h"
 #include "service/instance.h"
 #include "service/internal.h"
-#include "service/leave.h"
 #include "service/parts/admission.h"
 #include "service/parts/part.h"
 #include "service/rendezvous.h"
 #include "service/rule.h"
 #include "service/sticky.h"
+#include "service/withdraw.h"
 #include "tcp/nat/nat.h"
 #include "tls/shared_tickets.h"
 #include "worker.h"
 
-/* Time for flows with sockets in lb_stop_leave(). New clients are refused meanwhile. */
-#define LEAVE_MS 500u
+/* Time for flows with sockets in lb_stop_hand_over(). New clients are refused meanwhile. */
+#define HAND_OVER_MS 500u
 
 uint64_t lb_stop_announce(struct lb_service *s)
 {
@@ -72,14 +72,14 @@ static void stop_accepting(struct lb_service *s)
 	lb_health_ports_close(s);
 }
 
-bool lb_stop_leave_cluster(struct lb_service *s)
+bool lb_stop_withdraw(struct lb_service *s)
 {
 	if (s->stop_ms || s->left_ms)
 		return false;
 	s->stop_ms = lb_clock_ms();
 	/* Former daemons learn from this that their flows have to end too. */
 	lb_instance_set_state(s->instance, LB_INSTANCE_DRAINS);
-	return lb_leave_begin_stop(s->leave);
+	return lb_withdraw_begin_stop(s->withdrawal);
 }
 
 void lb_stop_drain(struct lb_service *s)
@@ -123,7 +123,7 @@ static uint64_t stop_count_sessions(const struct lb_service *s)
 }
 
 /* Stops accepting without a drain. False, after a message: no flow could stay in the kernel. */
-static bool stop_prepare_to_leave(struct lb_service *s)
+static bool stop_prepare_hand_over(struct lb_service *s)
 {
 	if (s->graft_table && !*s->graft_report.pins) {
 		lb_warn("no flows can stay in the kernel without BPF pins, so they drain");
@@ -135,13 +135,13 @@ static bool stop_prepare_to_leave(struct lb_service *s)
 	return true;
 }
 
-bool lb_stop_leave_to_heir(struct lb_service *s)
+bool lb_stop_hand_over_to_heir(struct lb_service *s)
 {
 	uint64_t flows;
 
-	if (!lb_leave_has_hope(s->leave) || !stop_prepare_to_leave(s))
+	if (!lb_withdraw_has_hope(s->withdrawal) || !stop_prepare_hand_over(s))
 		return false;
-	lb_leave_end_bound(s->leave);
+	lb_withdraw_end_bound(s->withdrawal);
 	flows = lb_service_flows(s);
 	if (!flows)
 		return true;
@@ -152,12 +152,12 @@ bool lb_stop_leave_to_heir(struct lb_service *s)
 	return true;
 }
 
-bool lb_stop_leave(struct lb_service *s)
+bool lb_stop_hand_over(struct lb_service *s)
 {
 	const struct timespec step = {.tv_nsec = 5000000};
-	uint64_t until_ms = lb_clock_ms() + LEAVE_MS;
+	uint64_t until_ms = lb_clock_ms() + HAND_OVER_MS;
 
-	if (!stop_prepare_to_leave(s))
+	if (!stop_prepare_hand_over(s))
 		return false;
 	while (stop_count_sessions(s) && lb_clock_ms() < until_ms)
 		nanosleep(&step, NULL);
@@ -195,7 +195,7 @@ void lb_stop_free(struct lb_service **ps)
 		lb_worker_free(&s->workers[i]);
 	free(s->workers);
 	free(s->envs);
-	lb_leave_close(&s->leave);
+	lb_withdraw_close(&s->withdrawal);
 	lb_parts_close(s);
 	lb_backends_free(&s->backends);
 	for (size_t i = 0; i < s->rules_count; i++)
@@ -210,7 +210,7 @@ void lb_stop_free(struct lb_service **ps)
 	if (s->left_ms)
 		lb_access_log_close(&s->access_log);
 	lb_instance_unlock(&s->instance);
-	lb_place_leave(&s->place);
+	lb_place_release(&s->place);
 	lb_rendezvous_close(&s->rendezvous, s->up && !s->left_ms);
 	/* A slow reader may hold this up, and the next daemon need not wait for that. */
 	lb_access_log_close(&s->access_log);

@@ -22,15 +22,15 @@ struct lb_service;
 uint64_t lb_stop_announce(struct lb_service *s);
 /*
  * Begins the drain time. Returns true if the node has an heir: it then goes on serving while
- * lb_leave_holds_stop(), and lb_stop_leave_to_heir() or lb_stop_drain() follows.
+ * lb_withdraw_holds_stop(), and lb_stop_hand_over_to_heir() or lb_stop_drain() follows.
  */
-bool lb_stop_leave_cluster(struct lb_service *s);
+bool lb_stop_withdraw(struct lb_service *s);
 /*
  * Replaces the drain if the heir may still take flows. These stay in the kernel as after
- * lb_stop_leave(), and all others end. False: there are none or they cannot stay, and nothing has
- * changed.
+ * lb_stop_hand_over(), and all others end. False: there are none or they cannot stay, and nothing
+ * has changed.
  */
-bool lb_stop_leave_to_heir(struct lb_service *s);
+bool lb_stop_hand_over_to_heir(struct lb_service *s);
 /*
  * Stops accepting. Flows go on, but idle ones are closed (failover/drain.h). A daemon that is
  * started as this instance may take over. A second call does nothing.
@@ -48,7 +48,7 @@ uint64_t lb_stop_deadline(const struct lb_service *s);
  * Flows in the kernel stay there, and the others get half a second. False, after a message: the
  * next daemon could not find them, and nothing has changed.
  */
-bool lb_stop_leave(struct lb_service *s);
+bool lb_stop_hand_over(struct lb_service *s);
 /* Cuts the flows that are left, and ends the threads of workers and watchers. */
 void lb_stop_halt(struct lb_service *s);
 /* Halts the service if that is still to be done, and frees it. NULL inside is fine. */

@@ -118,7 +118,7 @@ static struct lb_ban_key bans_key_of(const struct lb_ban *ban)
 	return key;
 }
 
-static void bans_leave_kernel(struct lb_bans *b, const struct lb_ban *ban)
+static void bans_remove_from_kernel(struct lb_bans *b, const struct lb_ban *ban)
 {
 	for (size_t i = 0; i < LB_BANS_COPIES; i++)
 		lb_ban_maps_remove(&b->copies[i], bans_key_of(ban));
@@ -144,7 +144,7 @@ static int bans_put(struct lb_bans *b, const struct lb_ban *ban)
 		b->next_end_ms = MIN(b->next_end_ms, ban->until_ms);
 		bans_note(b, *ban, ban->until_ms);
 	} else if (needs_key) {
-		bans_leave_kernel(b, ban);
+		bans_remove_from_kernel(b, ban);
 	}
 	return r;
 }
@@ -177,7 +177,7 @@ static void bans_on_vacated(void *arg, const struct lb_ban *ban)
 {
 	const struct removal *r = arg;
 
-	bans_leave_kernel(r->b, ban);
+	bans_remove_from_kernel(r->b, ban);
 }
 
 /* --- the end of timed bans -------------------------------------------------------------------- */

@@ -19,10 +19,10 @@
 #include "loop/thread.h"
 
 /* Interval at which the names of peers are looked up. */
-#define LOOK_UP_MS   60000u
-#define LEAVE_LOOK   20u
-#define LATE_TRIES   250u
-#define LATE_WAIT_US 20000u
+#define LOOK_UP_MS    60000u
+#define WITHDRAW_LOOK 20u
+#define LATE_TRIES    250u
+#define LATE_WAIT_US  20000u
 /* Most addresses that all peers together may have. */
 #define PEERS_MAX 4096u
 #define NICE      10
@@ -48,8 +48,8 @@ struct lb_cluster {
 	struct lb_addr *peers; /* addresses that were found in this round */
 	size_t peers_count;
 	struct lb_timer tick; /* next step of <limits> and <peer_health> */
-	struct lb_timer leave;
-	/* how often <leave> has checked whether all nodes know that this one leaves */
+	struct lb_timer withdrawal;
+	/* how often <withdrawal> has checked whether all nodes know that this one leaves */
 	uint32_t looks;
 };
 
@@ -459,23 +459,23 @@ void lb_cluster_renew(struct lb_cluster *c, const struct lb_config *config)
 		lb_err("cluster: %s; the old keys stay", why);
 }
 
-static void cluster_on_leave(struct lb_timer *t)
+static void cluster_on_withdraw(struct lb_timer *t)
 {
-	struct lb_cluster *c = lb_container_of(t, struct lb_cluster, leave);
+	struct lb_cluster *c = lb_container_of(t, struct lb_cluster, withdrawal);
 
-	if (lb_gossip_left(c->gossip) || ++c->looks > LB_CLUSTER_LEAVE_MS / LEAVE_LOOK)
+	if (lb_gossip_left(c->gossip) || ++c->looks > LB_CLUSTER_WITHDRAW_MS / WITHDRAW_LOOK)
 		lb_loop_stop(c->loop);
 	else
-		lb_timer_start(c->loop, &c->leave, LEAVE_LOOK);
+		lb_timer_start(c->loop, &c->withdrawal, WITHDRAW_LOOK);
 }
 
-static void cluster_begin_leaving(void *arg)
+static void cluster_begin_withdrawal(void *arg)
 {
 	struct lb_cluster *c = arg;
 
 	lb_gossip_leave(c->gossip);
-	lb_timer_init(&c->leave, cluster_on_leave);
-	lb_timer_start(c->loop, &c->leave, 0);
+	lb_timer_init(&c->withdrawal, cluster_on_withdraw);
+	lb_timer_start(c->loop, &c->withdrawal, 0);
 }
 
 void lb_cluster_close(struct lb_cluster **pc)
@@ -485,7 +485,7 @@ void lb_cluster_close(struct lb_cluster **pc)
 	if (!c)
 		return;
 	*pc = NULL;
-	if (c->thread.runs && lb_loop_post(c->loop, cluster_begin_leaving, c))
+	if (c->thread.runs && lb_loop_post(c->loop, cluster_begin_withdrawal, c))
 		lb_loop_stop(c->loop);
 	lb_thread_join(&c->thread);
 	lb_resolve_cancel(&c->lookup);

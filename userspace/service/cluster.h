@@ -37,12 +37,12 @@ void lb_cluster_silence(struct lb_cluster *c);
  */
 void lb_cluster_renew(struct lb_cluster *c, const struct lb_config *config);
 /*
- * Tells other nodes that this one leaves, for LB_CLUSTER_LEAVE_MS at most. Then ends the thread and
- * frees <*c>. NULL inside is fine.
+ * Tells other nodes that this one leaves, for LB_CLUSTER_WITHDRAW_MS at most. Then ends the thread
+ * and frees <*c>. NULL inside is fine.
  */
 void lb_cluster_close(struct lb_cluster **c);
 
-#define LB_CLUSTER_LEAVE_MS 2000u
+#define LB_CLUSTER_WITHDRAW_MS 2000u
 
 /* A hash of what all nodes should have in common: all of <config> but `cluster` and `admin`. */
 uint32_t lb_cluster_config_hash(const struct lb_config *config);

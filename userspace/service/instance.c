@@ -238,7 +238,7 @@ enum lb_instance_state lb_instance_state(const char *name)
 }
 
 /* Former daemons have a read lock on the run directory. */
-void lb_instance_leave(struct lb_instance *instance)
+void lb_instance_hand_over(struct lb_instance *instance)
 {
 	(void)fcntl(instance->dir, F_OFD_SETLK, &(struct flock){.l_type = F_RDLCK});
 	instance->shared = true;

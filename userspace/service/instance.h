@@ -47,7 +47,7 @@ enum lb_instance_state lb_instance_state(const char *name);
  * Leaves the lock to the daemon that has taken over. If that one dies, the next need not wait for
  * the flows here. This daemon counts as a former one until lb_instance_unlock().
  */
-void lb_instance_leave(struct lb_instance *instance);
+void lb_instance_hand_over(struct lb_instance *instance);
 /* Whether former daemons still drain. For the daemon that has the lock; NULL is fine. */
 bool lb_instance_has_former(const struct lb_instance *instance);
 

@@ -30,7 +30,7 @@ struct lb_floating;
 struct lb_grafts;
 struct lb_instance;
 struct lb_replica_handlers;
-struct lb_leave;
+struct lb_withdrawal;
 struct lb_tls_secrets;
 struct lb_passing;
 struct lb_port_pool;
@@ -114,7 +114,7 @@ struct lb_service {
 	struct lb_passing *passing;                   /* NULL: there are no `cluster.addresses` */
 	struct lb_copies *copies;                     /* NULL: the same */
 	struct lb_floating *floating;                 /* NULL: the same */
-	struct lb_leave *leave;                       /* NULL: the same */
+	struct lb_withdrawal *withdrawal;             /* NULL: the same */
 	struct lb_replica_handlers *replica_handlers; /* NULL: the same */
 	struct lb_setup *setup;                       /* NULL: the same */
 	struct lb_exporter *exporter; /* NULL: metrics are not enabled, or not yet */

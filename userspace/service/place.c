@@ -69,7 +69,7 @@ bool lb_place_has_other(const struct lb_place *p)
 	return false;
 }
 
-void lb_place_leave(struct lb_place *p)
+void lb_place_release(struct lb_place *p)
 {
 	lb_cleanup_close(&p->fd);
 	p->fd = -1;

@@ -30,7 +30,7 @@ int lb_place_take(struct lb_place *ret, const char *instance);
 /* Whether a daemon has another place than <p>. */
 bool lb_place_has_other(const struct lb_place *p);
 /* Gives the place back. Does nothing for a place that was not taken. */
-void lb_place_leave(struct lb_place *p);
+void lb_place_release(struct lb_place *p);
 
 /* Returns <whole> with the part of its ports that belongs to place <index>. */
 struct lb_graft_config lb_place_ports(const struct lb_graft_config *whole, uint32_t index);

@@ -10,7 +10,7 @@
 #include "cluster/copies/copies.h"
 #include "cluster/passing/passing.h"
 #include "service/internal.h"
-#include "service/leave.h"
+#include "service/withdraw.h"
 
 /* After a takeover, the parts have this long to learn again what the previous daemon knew. */
 #define SETTLE_MS 10000u
@@ -125,7 +125,7 @@ static int ready_check_daemon(struct lb_service *s, char *why)
 
 	if (!replaces && !lb_service_is_ready(s))
 		return ready_refuse(why, "not ready: the daemon is starting, or was told to stop");
-	if (lb_leave_phase(s->leave))
+	if (lb_withdraw_phase(s->withdrawal))
 		return ready_refuse(why, "not ready: this node leaves; `lbctl rejoin` undoes that");
 	if (!ready_check_cluster(s, why))
 		__atomic_store_n(&s->settled_until_ms, 0, __ATOMIC_RELAXED);
@@ -136,8 +136,8 @@ static int ready_check_daemon(struct lb_service *s, char *why)
 
 int lb_ready_check_sources(struct lb_service *s, char why[LB_READY_WHY_MAX])
 {
-	lb_leave_note_probe(s->leave);
-	if (lb_leave_phase(s->leave) == LB_LEAVE_RELEASING)
+	lb_withdraw_note_probe(s->withdrawal);
+	if (lb_withdraw_phase(s->withdrawal) == LB_WITHDRAW_RELEASING)
 		return ready_refuse(why, "no sources: this node leaves");
 	if (!lb_copies_may_hold(s->copies))
 		return ready_refuse(why, "no sources: this node does not have its copies yet");
@@ -245,9 +245,9 @@ void lb_ready_answer(struct lb_service *s, const struct lb_addr *addr, const cha
 {
 	char why[LB_READY_WHY_MAX];
 	/* The last requests after an upgrade must not fail: the successor serves the rules. */
-	bool serves =
-		lb_service_is_alive(s) && (!ready_check_daemon(s, why) ||
-					   (lb_service_successor(s) && !lb_leave_phase(s->leave)));
+	bool serves = lb_service_is_alive(s) &&
+		      (!ready_check_daemon(s, why) ||
+		       (lb_service_successor(s) && !lb_withdraw_phase(s->withdrawal)));
 	const struct lb_health_port_config *port;
 	const struct lb_health_path_config *entry;
 

@@ -64,7 +64,7 @@ static void survival_add_peer(void *arg, const struct lb_member_view *m)
 
 struct lb_survival *lb_survival_report(struct lb_service *s)
 {
-	struct lb_survival *r = s->leave ? calloc(1, sizeof(*r)) : NULL;
+	struct lb_survival *r = s->withdrawal ? calloc(1, sizeof(*r)) : NULL;
 	uint64_t flows = lb_service_flows(s);
 	struct lb_gossip_report members;
 

@@ -41,14 +41,14 @@ void lb_release_undo(struct lb_service *s)
 	lb_parts_serve(s);
 }
 
-struct leaving {
+struct kept {
 	const struct lb_addr *keeps;
 	size_t count;
 };
 
 static bool release_is_kept(const struct lb_addr *addr, void *arg)
 {
-	const struct leaving *l = arg;
+	const struct kept *l = arg;
 
 	for (size_t i = 0; i < l->count; i++)
 		if (lb_addr_equal(&l->keeps[i], addr))
@@ -56,16 +56,16 @@ static bool release_is_kept(const struct lb_addr *addr, void *arg)
 	return false;
 }
 
-static void release_leave_listeners(struct lb_worker *w, uint32_t index, void *arg)
+static void release_worker_listeners(struct lb_worker *w, uint32_t index, void *arg)
 {
 	lb_worker_leave_listeners(w, release_is_kept, arg);
 }
 
 void lb_release_listeners(struct lb_service *s, const struct lb_addr *keeps, size_t keeps_count)
 {
-	struct leaving l = {keeps, keeps_count};
+	struct kept l = {keeps, keeps_count};
 
-	lb_workers_do(s->workers, s->workers_count, release_leave_listeners, &l);
+	lb_workers_do(s->workers, s->workers_count, release_worker_listeners, &l);
 }
 
 void lb_release_to_kernel(struct lb_service *s)
@@ -73,7 +73,7 @@ void lb_release_to_kernel(struct lb_service *s)
 	lb_release_begin(s);
 	s->left_ms = lb_clock_ms();
 	lb_takeover_udp_pause(s, true);
-	lb_takeover_udp_leave(s, true);
+	lb_takeover_udp_hand_over(s, true);
 	lb_parts_hand_over(s);
 }
 
@@ -89,7 +89,7 @@ void lb_release_prepare_finish(struct lb_service *s)
 {
 	/* The first ban or drain that the other daemon gets must reach the flows here too. */
 	if (s->admin && !s->shares)
-		lb_admin_prepare_to_leave(s->admin, release_lingers(s));
+		lb_admin_prepare_hand_over(s->admin, release_lingers(s));
 	/* A later scrape could show more than the counters that the other daemon begins with. */
 	if (s->exporter)
 		lb_exporter_pause(s->exporter);
@@ -104,19 +104,19 @@ void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_ta
 	/* Do this first, so that new clients of the admin socket reach the other daemon. */
 	if (s->admin && !s->shares) {
 		lb_admin_share(s->admin, taken->has[LB_TAKEOVER_ADMIN]);
-		lb_admin_leave(s->admin);
+		lb_admin_hand_over(s->admin);
 	}
 	lb_release_listeners(s, keeps, keeps_count);
 	lb_cluster_silence(s->cluster);
 	if (s->exporter)
-		lb_exporter_leave(s->exporter);
-	lb_takeover_udp_leave(s, taken->has[LB_TAKEOVER_UDP_FLOWS]);
+		lb_exporter_hand_over(s->exporter);
+	lb_takeover_udp_hand_over(s, taken->has[LB_TAKEOVER_UDP_FLOWS]);
 	if (s->rendezvous) {
 		lb_rendezvous_set_stopping(s->rendezvous, false);
 		close(LB_TAKE_FD(s->rendezvous->dir_fd));
-		lb_place_leave(&s->place);
+		lb_place_release(&s->place);
 	} else {
-		lb_instance_leave(s->instance);
+		lb_instance_hand_over(s->instance);
 	}
 	lb_parts_hand_over(s);
 	lb_health_ports_close(s);

@@ -24,8 +24,8 @@
 #include "service/bans.h"
 #include "service/changes.h"
 #include "service/internal.h"
-#include "service/leave.h"
 #include "service/ready.h"
+#include "service/withdraw.h"
 #include "tcp/table/table.h"
 
 #define KEY_MAX 640u
@@ -557,8 +557,8 @@ int lb_takeover_state_write(struct lb_service *s, bool counters)
 		json_object_set_new(root, "watched", lb_takeover_backends_write(s->backends));
 	if (!counters)
 		json_object_set_new(root, "changes", lb_changes_gather(s, false));
-	if (!counters && s->leave) {
-		json_object_set_new(root, "leave", lb_leave_export(s->leave));
+	if (!counters && s->withdrawal) {
+		json_object_set_new(root, "leave", lb_withdraw_export(s->withdrawal));
 		json_object_set_new(root, "settled", json_boolean(lb_ready_is_settled(s)));
 	}
 	return takeover_state_put(root);
@@ -598,7 +598,7 @@ int lb_takeover_state_read(struct lb_service *s, int fd, bool counters)
 	lb_takeover_backends_read(s->backends, json_object_get(root, "watched"));
 	takeover_state_read_causes(s, json_object_get(root, "causes"));
 	lb_changes_note(s, json_object_get(root, "changes"));
-	lb_leave_import(s->leave, json_object_get(root, "leave"));
+	lb_withdraw_import(s->withdrawal, json_object_get(root, "leave"));
 	if (!json_is_false(json_object_get(root, "settled")))
 		lb_ready_assume_settled(s);
 	takeover_state_drop_rules(s, rules);

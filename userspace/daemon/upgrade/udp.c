@@ -89,7 +89,7 @@ int lb_takeover_udp_send(struct lb_service *s, int fd, uint32_t *sent)
 	return 0;
 }
 
-static void takeover_udp_leave_worker(struct lb_worker *w, uint32_t index, void *arg)
+static void takeover_udp_hand_over_worker(struct lb_worker *w, uint32_t index, void *arg)
 {
 	struct lb_udp *u = lb_worker_env(w)->udp;
 
@@ -100,11 +100,11 @@ static void takeover_udp_leave_worker(struct lb_worker *w, uint32_t index, void 
 	lb_udp_leave(u);
 }
 
-void lb_takeover_udp_leave(struct lb_service *s, bool taken)
+void lb_takeover_udp_hand_over(struct lb_service *s, bool taken)
 {
 	if (s->udp_store)
 		lb_udp_store_leave(s->udp_store, taken);
-	takeover_udp_do(s, takeover_udp_leave_worker, &taken);
+	takeover_udp_do(s, takeover_udp_hand_over_worker, &taken);
 }
 
 void lb_takeover_udp_take(struct lb_takeover_ports *ports, const struct lb_service *s,

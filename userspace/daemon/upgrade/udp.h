@@ -21,7 +21,7 @@ void lb_takeover_udp_pause(struct lb_service *s, bool on);
  */
 int lb_takeover_udp_send(struct lb_service *s, int fd, uint32_t *sent);
 /* After the commit: forgets the flows if the new daemon has <taken> them, and else ends them. */
-void lb_takeover_udp_leave(struct lb_service *s, bool taken);
+void lb_takeover_udp_hand_over(struct lb_service *s, bool taken);
 
 /* --- the new daemon --------------------------------------------------------------------------- */
 

@@ -63,7 +63,7 @@ struct lb_counters {
 	uint64_t sessions;              /* <connections> that did not begin on the path `nat` */
 	uint64_t nat_whys[LB_WHY_MAX_]; /* sessions that a backend served, by lb_session.nat_why */
 	uint64_t open_sessions;         /* for the worker's accept stage */
-	uint64_t shared_connections;    /* for service/leave.c: <connections> to a shared address */
+	uint64_t shared_connections; /* for service/withdraw.c: <connections> to a shared address */
 };
 
 /*

@@ -187,7 +187,7 @@ int lb_ask_at(const char *path, const struct lb_ask *a, uint32_t again_ms, char 
 bool lb_ask_is_put_off(const char *reply)
 {
 	static const char *const refusals[] = {
-		LB_ADMIN_REFUSAL(LB_ADMIN_HAS_LEFT),
+		LB_ADMIN_REFUSAL(LB_ADMIN_HANDED_OVER),
 		LB_ADMIN_REFUSAL(LB_ADMIN_GOES_DOWN),
 		LB_ADMIN_REFUSAL(LB_ADMIN_IS_BUSY),
 		LB_ADMIN_REFUSAL(LB_ADMIN_IS_FULL),

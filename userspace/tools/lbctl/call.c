@@ -128,7 +128,7 @@ static bool call_has_left(const struct lb_call *c, const char *text, size_t len,
 	json_t *reply =
 		c->command->rights == LB_COMMAND_CHANGE ? json_loadb(text, len, 0, NULL) : NULL;
 	bool left = json_is_true(json_object_get(reply, "left")) ||
-		    !strcmp(lb_word(reply, "error"), LB_ADMIN_HAS_LEFT);
+		    !strcmp(lb_word(reply, "error"), LB_ADMIN_HANDED_OVER);
 
 	*ok = json_is_true(json_object_get(reply, "ok"));
 	json_decref(reply);

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See leave.h. This file must never end a flow that the heir may still take. For `lbctl leave` it
- * must end no flow at all while clients come, because these would only connect here again.
+ * See withdraw.h. This file must never end a flow that the heir may still take. For `lbctl leave`
+ * it must end no flow at all while clients come, because these would only connect here again.
  */
-#include "service/leave.h"
+#include "service/withdraw.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -33,14 +33,14 @@
 
 /* What a step has found. */
 struct findings {
-	struct lb_leave_facts facts;
+	struct lb_withdraw_facts facts;
 	uint64_t risks[LB_RISK_MAX_];
 	char rule[64];                /* the last one that had a new client */
 	char source[LB_ADDR_STR_MAX]; /* the first one that this node holds */
 	char heir[LB_WIRE_NAME_MAX];
 };
 
-struct lb_leave {
+struct lb_withdrawal {
 	struct lb_service *service;
 	int fd;
 	uint64_t probed_ms; /* atomic: when /sourcez was last asked; 0: never */
@@ -51,7 +51,7 @@ struct lb_leave {
 	bool holds_stop;
 
 	pthread_mutex_t lock; /* guards the members below; never held during a visit */
-	struct lb_leave_plan plan;
+	struct lb_withdraw_plan plan;
 	struct findings found;
 	uint64_t round; /* counts the begins, so that a step notices one in between */
 	uint64_t begun_ms;
@@ -74,18 +74,18 @@ struct pass {
 };
 
 /* A stop gives idle flows the time that it always does. */
-static uint64_t leave_drain_ms(const struct pass *p, const struct lb_flow_ref *f, bool udp)
+static uint64_t withdraw_drain_ms(const struct pass *p, const struct lb_flow_ref *f, bool udp)
 {
 	return f->rule && (p->stops || udp) ? f->rule->config->timeouts.drain_ms : 0;
 }
 
 /* UDP has no close. A flow ends when no peer seems to need it, which is when a stop would end. */
-static bool leave_close_udp(const struct pass *p, const struct lb_flow_ref *f,
-			    const struct lb_flow_snapshot *flow)
+static bool withdraw_close_udp(const struct pass *p, const struct lb_flow_ref *f,
+			       const struct lb_flow_snapshot *flow)
 {
 	uint64_t needed_until_ns =
 		lb_is_conversation(f, flow)
-			? flow->last_ns + lb_drain_idle_ns(leave_drain_ms(p, f, true))
+			? flow->last_ns + lb_drain_idle_ns(withdraw_drain_ms(p, f, true))
 			: flow->accept_ns + QUESTION_NS;
 
 	if (lb_loop_now_ns(f->store->account->loop) < needed_until_ns)
@@ -96,8 +96,8 @@ static bool leave_close_udp(const struct pass *p, const struct lb_flow_ref *f,
 }
 
 /* Returns whether the flow has ended. */
-static bool leave_end_flow(struct pass *p, const struct lb_flow_ref *f,
-			   const struct lb_flow_snapshot *flow, bool movable)
+static bool withdraw_end_flow(struct pass *p, const struct lb_flow_ref *f,
+			      const struct lb_flow_snapshot *flow, bool movable)
 {
 	bool overdue = p->cuts ||
 		       (p->stops && f->rule && p->now_ms >= lb_service_cut_ms(p->service, f->rule));
@@ -109,8 +109,8 @@ static bool leave_end_flow(struct pass *p, const struct lb_flow_ref *f,
 	if (ends >= p->ends_max || (movable && (p->hopes || p->stops)) ||
 	    (!overdue && (movable || !p->closes)))
 		return false;
-	closed = flow->udp ? leave_close_udp(p, f, flow)
-			   : lb_drain_close_if_idle(f, leave_drain_ms(p, f, false));
+	closed = flow->udp ? withdraw_close_udp(p, f, flow)
+			   : lb_drain_close_if_idle(f, withdraw_drain_ms(p, f, false));
 	if (!closed && !overdue)
 		return false;
 	if (!closed)
@@ -119,7 +119,7 @@ static bool leave_end_flow(struct pass *p, const struct lb_flow_ref *f,
 	return true;
 }
 
-static void leave_visit_flow(void *arg, const struct lb_flow_ref *f)
+static void withdraw_visit_flow(void *arg, const struct lb_flow_ref *f)
 {
 	struct pass *p = arg;
 	struct lb_flow_snapshot flow;
@@ -130,65 +130,65 @@ static void leave_visit_flow(void *arg, const struct lb_flow_ref *f)
 	/* Clients of this node's own address, such as monitoring, never stop coming. */
 	if (risk == LB_RISK_OWN_ADDRESS && p->begun_ms && flow.accept_ns / 1000000 > p->begun_ms)
 		return;
-	if (leave_end_flow(p, f, &flow, risk == LB_RISK_NOT_COPIED))
+	if (withdraw_end_flow(p, f, &flow, risk == LB_RISK_NOT_COPIED))
 		return;
 	__atomic_fetch_add(&p->risks[risk], 1, __ATOMIC_RELAXED);
 	if (risk == LB_RISK_SOCKETS && p->hopes && lb_config_has_heir(p->service->config))
 		f->store->ops->follow(f, LB_FLOW_NODE_LEAVES);
 }
 
-static void leave_visit_flows(struct pass *p)
+static void withdraw_visit_flows(struct pass *p)
 {
 	lb_flows_visit(&p->service->limits.stores,
-		       (struct lb_flow_visitor){.visit = leave_visit_flow, .arg = p});
+		       (struct lb_flow_visitor){.visit = withdraw_visit_flow, .arg = p});
 }
 
-void lb_leave_end_bound(struct lb_leave *l)
+void lb_withdraw_end_bound(struct lb_withdrawal *w)
 {
 	struct pass p = {
-		.service = l->service, .stops = true, .cuts = true, .ends_max = UINT64_MAX};
+		.service = w->service, .stops = true, .cuts = true, .ends_max = UINT64_MAX};
 
-	leave_visit_flows(&p);
+	withdraw_visit_flows(&p);
 }
 
 /* --- facts ------------------------------------------------------------------------------------ */
 
 /* Only clients of a shared address count, because no other node could take the others. */
-static void leave_find_clients(struct lb_leave *l, struct findings *f)
+static void withdraw_find_clients(struct lb_withdrawal *w, struct findings *f)
 {
 	LB_AUTO_FREE struct lb_counters *sums = NULL;
-	struct lb_service *s = l->service;
-	bool first = !l->clients;
+	struct lb_service *s = w->service;
+	bool first = !w->clients;
 
-	l->clients = l->clients ?: calloc(LB_RULES_MAX, sizeof(*l->clients));
+	w->clients = w->clients ?: calloc(LB_RULES_MAX, sizeof(*w->clients));
 	lb_service_hold(s);
 	sums = lb_service_collect(s);
 	lb_service_let_go(s);
-	f->facts.new_clients = !sums || !l->clients;
-	for (size_t i = 0; sums && l->clients && i < s->rules_count; i++) {
+	f->facts.new_clients = !sums || !w->clients;
+	for (size_t i = 0; sums && w->clients && i < s->rules_count; i++) {
 		const struct lb_rule_config *rule = s->rules[i].config;
 
-		if (!first && rule && sums[i].shared_connections > l->clients[i]) {
+		if (!first && rule && sums[i].shared_connections > w->clients[i]) {
 			f->facts.new_clients = true;
 			(void)snprintf(f->rule, sizeof(f->rule), "%s", rule->name);
 		}
-		l->clients[i] = sums[i].shared_connections;
+		w->clients[i] = sums[i].shared_connections;
 	}
 }
 
 /* Free the result with free(3). NULL: there is no memory. */
-static struct lb_copies_report *leave_ask_copies(const struct lb_leave *l)
+static struct lb_copies_report *withdraw_ask_copies(const struct lb_withdrawal *w)
 {
 	struct lb_copies_report *r = malloc(sizeof(*r));
 
 	if (r)
-		lb_copies_report(l->service->copies, r);
+		lb_copies_report(w->service->copies, r);
 	return r;
 }
 
-static void leave_find_copies(const struct lb_leave *l, struct findings *f)
+static void withdraw_find_copies(const struct lb_withdrawal *w, struct findings *f)
 {
-	LB_AUTO_FREE struct lb_copies_report *r = leave_ask_copies(l);
+	LB_AUTO_FREE struct lb_copies_report *r = withdraw_ask_copies(w);
 
 	/* Without memory, the facts of the last step stay. */
 	if (!r)
@@ -207,14 +207,14 @@ static void leave_find_copies(const struct lb_leave *l, struct findings *f)
 	}
 }
 
-static void leave_find_flows(const struct lb_leave *l, struct pass *p, struct findings *f)
+static void withdraw_find_flows(const struct lb_withdrawal *w, struct pass *p, struct findings *f)
 {
-	leave_visit_flows(p);
+	withdraw_visit_flows(p);
 	memcpy(f->risks, p->risks, sizeof(f->risks));
-	f->risks[LB_RISK_OLD_DAEMON] = lb_service_predecessor(l->service).flows;
+	f->risks[LB_RISK_OLD_DAEMON] = lb_service_predecessor(w->service).flows;
 	/* Still older daemons do not tell their flows, but they end with their last one. */
 	if (!f->risks[LB_RISK_OLD_DAEMON])
-		f->risks[LB_RISK_OLD_DAEMON] = lb_instance_has_former(l->service->instance);
+		f->risks[LB_RISK_OLD_DAEMON] = lb_instance_has_former(w->service->instance);
 	f->facts.movable = f->risks[LB_RISK_NOT_COPIED];
 	f->risks[LB_RISK_NOT_COPIED] = 0;
 	f->facts.bound = 0;
@@ -222,16 +222,16 @@ static void leave_find_flows(const struct lb_leave *l, struct pass *p, struct fi
 		f->facts.bound += f->risks[i];
 }
 
-static bool leave_is_tracked(const struct lb_leave *l, uint64_t now_ms)
+static bool withdraw_is_tracked(const struct lb_withdrawal *w, uint64_t now_ms)
 {
-	uint64_t probed_ms = __atomic_load_n(&l->probed_ms, __ATOMIC_RELAXED);
+	uint64_t probed_ms = __atomic_load_n(&w->probed_ms, __ATOMIC_RELAXED);
 
 	return probed_ms && now_ms < probed_ms + TRACKED_MS;
 }
 
 /* --- words ------------------------------------------------------------------------------------ */
 
-static void leave_print_flows(const struct findings *f, FILE *out)
+static void withdraw_print_flows(const struct findings *f, FILE *out)
 {
 	static const char *const helps[] = {
 #define LB_RISK(symbol, word, help) help,
@@ -250,7 +250,7 @@ static void leave_print_flows(const struct findings *f, FILE *out)
 	}
 }
 
-static void leave_print_done(const struct findings *f, FILE *out)
+static void withdraw_print_done(const struct findings *f, FILE *out)
 {
 	if (f->facts.holds_sources && f->facts.movable)
 		fprintf(out, "%s has the copies of %s; ", f->heir,
@@ -260,12 +260,13 @@ static void leave_print_done(const struct findings *f, FILE *out)
 	fputs("this node may be switched off", out);
 }
 
-static void leave_print_wait(const struct lb_leave_plan *p, const struct findings *f, FILE *out)
+static void withdraw_print_wait(const struct lb_withdraw_plan *p, const struct findings *f,
+				FILE *out)
 {
 	const char *flows = LB_COUNTED(f->facts.movable, "flow");
 
 	switch (p->wait) {
-	case LB_LEAVE_FOR_CLIENTS:
+	case LB_WITHDRAW_FOR_CLIENTS:
 		if (p->blocked)
 			fprintf(out,
 				"rule %s still gets new clients; keepalived or BIRD has to track "
@@ -274,156 +275,157 @@ static void leave_print_wait(const struct lb_leave_plan *p, const struct finding
 		else
 			fputs("/readyz fails; waiting until no new clients come", out);
 		break;
-	case LB_LEAVE_FOR_FLOWS:
-		leave_print_flows(f, out);
+	case LB_WITHDRAW_FOR_FLOWS:
+		withdraw_print_flows(f, out);
 		break;
-	case LB_LEAVE_FOR_HEIR:
+	case LB_WITHDRAW_FOR_HEIR:
 		fprintf(out, "no heir is alive and staying, so %s would not survive", flows);
 		break;
-	case LB_LEAVE_FOR_COPIES:
+	case LB_WITHDRAW_FOR_COPIES:
 		fprintf(out, "%s has not yet acknowledged the copies of %s", f->heir, flows);
 		break;
-	case LB_LEAVE_FOR_SOURCES:
+	case LB_WITHDRAW_FOR_SOURCES:
 		fprintf(out, "/sourcez fails; keepalived has not yet removed the source %s",
 			f->source);
 		break;
-	case LB_LEAVE_FOR_HANDOVER:
+	case LB_WITHDRAW_FOR_HANDOVER:
 		fprintf(out, "the sources have gone; no other node has taken %s yet", flows);
 		break;
-	case LB_LEAVE_FOR_NOTHING:
-		leave_print_done(f, out);
+	case LB_WITHDRAW_FOR_NOTHING:
+		withdraw_print_done(f, out);
 		break;
 	}
 }
 
 /* The lock is held. */
-static void leave_describe(const struct lb_leave *l, char text[LB_LEAVE_TEXT_MAX])
+static void withdraw_describe(const struct lb_withdrawal *w, char text[LB_WITHDRAW_TEXT_MAX])
 {
-	FILE *out = fmemopen(text, LB_LEAVE_TEXT_MAX, "w");
+	FILE *out = fmemopen(text, LB_WITHDRAW_TEXT_MAX, "w");
 
 	*text = '\0';
 	if (!out)
 		return;
-	leave_print_wait(&l->plan, &l->found, out);
+	withdraw_print_wait(&w->plan, &w->found, out);
 	(void)fclose(out);
-	text[LB_LEAVE_TEXT_MAX - 1] = '\0';
+	text[LB_WITHDRAW_TEXT_MAX - 1] = '\0';
 }
 
 /* --- steps ------------------------------------------------------------------------------------ */
 
 /* The lock is held. */
-static void leave_take_findings(struct lb_leave *l, const struct findings *f, const struct pass *p)
+static void withdraw_take_findings(struct lb_withdrawal *w, const struct findings *f,
+				   const struct pass *p)
 {
-	const struct lb_leave_plan was = l->plan;
-	char text[LB_LEAVE_TEXT_MAX];
+	const struct lb_withdraw_plan was = w->plan;
+	char text[LB_WITHDRAW_TEXT_MAX];
 
-	l->found = *f;
-	l->closed += p->closed;
-	l->cut += p->cut;
-	lb_leave_plan_step(&l->plan, &f->facts, p->now_ms);
-	l->holds_stop = lb_leave_plan_holds_stop(&l->plan, &f->facts, p->now_ms);
-	if (l->plan.phase == LB_LEAVE_COPYING && was.phase != LB_LEAVE_COPYING)
-		lb_copies_set_leaving(l->service->copies, true);
+	w->found = *f;
+	w->closed += p->closed;
+	w->cut += p->cut;
+	lb_withdraw_plan_step(&w->plan, &f->facts, p->now_ms);
+	w->holds_stop = lb_withdraw_plan_holds_stop(&w->plan, &f->facts, p->now_ms);
+	if (w->plan.phase == LB_WITHDRAW_COPYING && was.phase != LB_WITHDRAW_COPYING)
+		lb_copies_set_leaving(w->service->copies, true);
 	/* A stop does not wait for the operator, so it has no advice. */
-	if ((l->plan.wait == was.wait && l->plan.blocked == was.blocked) ||
-	    (l->plan.stops && l->plan.wait == LB_LEAVE_FOR_NOTHING))
+	if ((w->plan.wait == was.wait && w->plan.blocked == was.blocked) ||
+	    (w->plan.stops && w->plan.wait == LB_WITHDRAW_FOR_NOTHING))
 		return;
-	leave_describe(l, text);
-	lb_log(l->plan.blocked ? LB_LOG_WARN : LB_LOG_INFO, "leave: %s", text);
+	withdraw_describe(w, text);
+	lb_log(w->plan.blocked ? LB_LOG_WARN : LB_LOG_INFO, "leave: %s", text);
 }
 
-static void leave_step(struct lb_leave *l, uint64_t now_ms)
+static void withdraw_step(struct lb_withdrawal *w, uint64_t now_ms)
 {
-	struct pass p = {.service = l->service, .now_ms = now_ms, .ends_max = ENDS_MAX};
-	struct lb_leave_plan plan;
+	struct pass p = {.service = w->service, .now_ms = now_ms, .ends_max = ENDS_MAX};
+	struct lb_withdraw_plan plan;
 	uint64_t round, until_ms;
 	struct findings f;
 
-	pthread_mutex_lock(&l->lock);
-	plan = l->plan;
-	f = l->found;
-	round = l->round;
-	until_ms = l->until_ms;
-	p.begun_ms = l->begun_ms;
-	pthread_mutex_unlock(&l->lock);
+	pthread_mutex_lock(&w->lock);
+	plan = w->plan;
+	f = w->found;
+	round = w->round;
+	until_ms = w->until_ms;
+	p.begun_ms = w->begun_ms;
+	pthread_mutex_unlock(&w->lock);
 
-	leave_find_clients(l, &f);
-	leave_find_copies(l, &f);
-	f.facts.quiet_ms = MAX(l->service->config->shutdown_delay_ms, LB_LEAVE_QUIET_MS);
-	f.facts.tracked = leave_is_tracked(l, now_ms);
+	withdraw_find_clients(w, &f);
+	withdraw_find_copies(w, &f);
+	f.facts.quiet_ms = MAX(w->service->config->shutdown_delay_ms, LB_WITHDRAW_QUIET_MS);
+	f.facts.tracked = withdraw_is_tracked(w, now_ms);
 	f.facts.has_deadline = until_ms < LB_DRAIN_OPEN;
 	f.facts.overdue = now_ms >= until_ms;
 	p.stops = plan.stops;
 	p.hopes = plan.hopes || f.facts.has_heir;
 	p.closes = plan.quiet && !f.facts.new_clients && until_ms != LB_DRAIN_NEVER;
 	p.cuts = f.facts.overdue && (p.stops || p.closes);
-	leave_find_flows(l, &p, &f);
+	withdraw_find_flows(w, &p, &f);
 
-	pthread_mutex_lock(&l->lock);
-	if (l->round == round && l->plan.phase)
-		leave_take_findings(l, &f, &p);
-	pthread_mutex_unlock(&l->lock);
+	pthread_mutex_lock(&w->lock);
+	if (w->round == round && w->plan.phase)
+		withdraw_take_findings(w, &f, &p);
+	pthread_mutex_unlock(&w->lock);
 }
 
-int lb_leave_look(struct lb_leave *l)
+int lb_withdraw_look(struct lb_withdrawal *w)
 {
 	uint64_t now_ms = lb_clock_ms();
 	eventfd_t count;
 
-	if (!l)
+	if (!w)
 		return -1;
-	if (!eventfd_read(l->fd, &count))
-		l->step_ms = 0;
-	if (!lb_leave_phase(l)) {
-		free(LB_TAKE_PTR(l->clients));
+	if (!eventfd_read(w->fd, &count))
+		w->step_ms = 0;
+	if (!lb_withdraw_phase(w)) {
+		free(LB_TAKE_PTR(w->clients));
 		return -1;
 	}
-	if (now_ms < l->step_ms)
-		return (int)(l->step_ms - now_ms);
+	if (now_ms < w->step_ms)
+		return (int)(w->step_ms - now_ms);
 	/* The flows belong to a daemon that is taking over. */
-	if (!l->service->released)
-		leave_step(l, now_ms);
-	l->step_ms = lb_clock_ms() + STEP_MS;
+	if (!w->service->released)
+		withdraw_step(w, now_ms);
+	w->step_ms = lb_clock_ms() + STEP_MS;
 	return STEP_MS;
 }
 
-int lb_leave_fd(const struct lb_leave *l)
+int lb_withdraw_fd(const struct lb_withdrawal *w)
 {
-	return l ? l->fd : -1;
+	return w ? w->fd : -1;
 }
 
 /* --- begin and end ---------------------------------------------------------------------------- */
 
 /* The lock is held. */
-static void leave_start(struct lb_leave *l, enum lb_leave_phase phase)
+static void withdraw_start(struct lb_withdrawal *w, enum lb_withdraw_phase phase)
 {
-	l->round++;
-	l->begun_ms = lb_clock_ms();
-	l->until_ms = LB_DRAIN_OPEN;
-	l->closed = l->cut = 0;
-	l->found = (struct findings){};
-	lb_leave_plan_begin(&l->plan, phase, l->begun_ms);
-	lb_copies_set_leaving(l->service->copies, true);
+	w->round++;
+	w->begun_ms = lb_clock_ms();
+	w->until_ms = LB_DRAIN_OPEN;
+	w->closed = w->cut = 0;
+	w->found = (struct findings){};
+	lb_withdraw_plan_begin(&w->plan, phase, w->begun_ms);
+	lb_copies_set_leaving(w->service->copies, true);
 }
 
 /* The lock is held. */
-static void leave_set_deadline(struct lb_leave *l, uint64_t ms)
+static void withdraw_set_deadline(struct lb_withdrawal *w, uint64_t ms)
 {
 	if (ms != LB_DRAIN_OPEN)
-		l->until_ms = ms == LB_DRAIN_NEVER ? ms : lb_clock_ms() + ms;
+		w->until_ms = ms == LB_DRAIN_NEVER ? ms : lb_clock_ms() + ms;
 	/* The caller must not get the verdict from before its change. */
-	l->plan.blocked = false;
-	(void)eventfd_write(l->fd, 1);
+	w->plan.blocked = false;
+	(void)eventfd_write(w->fd, 1);
 }
 
 /* Whether another node is alive and does not leave. An older version may be such a node. */
-static bool leave_has_successor(const struct lb_leave *l)
+static bool withdraw_has_successor(const struct lb_withdrawal *w)
 {
-	LB_AUTO_FREE struct lb_copies_report *r = leave_ask_copies(l);
+	LB_AUTO_FREE struct lb_copies_report *r = withdraw_ask_copies(w);
 	struct lb_gossip_report members;
 	uint32_t gone = 1;
 
-	lb_gossip_look(lb_cluster_gossip(l->service->cluster), &members, NULL, NULL);
+	lb_gossip_look(lb_cluster_gossip(w->service->cluster), &members, NULL, NULL);
 	for (uint32_t i = 0; r && i < r->peers_count; i++) {
 		if (r->peers[i].reachable && !r->peers[i].leaving)
 			return true;
@@ -432,207 +434,207 @@ static bool leave_has_successor(const struct lb_leave *l)
 	return members.states[LB_MEMBER_ALIVE] > gone;
 }
 
-const char *lb_leave_begin(struct lb_leave *l, uint64_t deadline_ms)
+const char *lb_withdraw_begin(struct lb_withdrawal *w, uint64_t deadline_ms)
 {
-	const bool may = deadline_ms < LB_DRAIN_OPEN || leave_has_successor(l);
+	const bool may = deadline_ms < LB_DRAIN_OPEN || withdraw_has_successor(w);
 	const char *refusal = NULL;
 
-	pthread_mutex_lock(&l->lock);
-	if (!l->plan.phase && !may) {
+	pthread_mutex_lock(&w->lock);
+	if (!w->plan.phase && !may) {
 		refusal =
 			"no other node is alive and staying, so clients would have nowhere to go; "
 			"with --deadline this node leaves all the same";
-	} else if (!l->plan.phase) {
-		leave_start(l, LB_LEAVE_WITHDRAWING);
+	} else if (!w->plan.phase) {
+		withdraw_start(w, LB_WITHDRAW_DIVERTING);
 		lb_info("leave: this node leaves, by lbctl; /readyz fails");
 	}
-	if (!refusal && !l->plan.stops)
-		leave_set_deadline(l, deadline_ms);
-	pthread_mutex_unlock(&l->lock);
+	if (!refusal && !w->plan.stops)
+		withdraw_set_deadline(w, deadline_ms);
+	pthread_mutex_unlock(&w->lock);
 	return refusal;
 }
 
-const char *lb_leave_undo(struct lb_leave *l)
+const char *lb_withdraw_undo(struct lb_withdrawal *w)
 {
 	const char *refusal = NULL;
 
-	pthread_mutex_lock(&l->lock);
-	if (l->plan.stops) {
+	pthread_mutex_lock(&w->lock);
+	if (w->plan.stops) {
 		refusal = "the daemon was told to stop";
-	} else if (l->plan.phase) {
-		l->plan = (struct lb_leave_plan){};
-		lb_copies_set_leaving(l->service->copies, false);
+	} else if (w->plan.phase) {
+		w->plan = (struct lb_withdraw_plan){};
+		lb_copies_set_leaving(w->service->copies, false);
 		lb_info("leave: this node rejoins, by lbctl");
 	}
-	pthread_mutex_unlock(&l->lock);
+	pthread_mutex_unlock(&w->lock);
 	return refusal;
 }
 
-bool lb_leave_begin_stop(struct lb_leave *l)
+bool lb_withdraw_begin_stop(struct lb_withdrawal *w)
 {
-	LB_AUTO_FREE struct lb_copies_report *r = l ? leave_ask_copies(l) : NULL;
+	LB_AUTO_FREE struct lb_copies_report *r = w ? withdraw_ask_copies(w) : NULL;
 	const struct lb_service *s;
 	uint64_t until_ms = 0;
 
 	if (!r)
 		return false;
-	s = l->service;
+	s = w->service;
 	for (size_t i = 0; i < s->rules_count; i++)
 		if (s->rules[i].config)
 			until_ms = MAX(until_ms, lb_service_cut_ms(s, &s->rules[i]));
-	pthread_mutex_lock(&l->lock);
-	if (!l->plan.phase) {
-		leave_start(l, LB_LEAVE_WITHDRAWING);
+	pthread_mutex_lock(&w->lock);
+	if (!w->plan.phase) {
+		withdraw_start(w, LB_WITHDRAW_DIVERTING);
 		/* /readyz has failed since the signal. */
-		l->plan.client_ms -= MIN(s->config->shutdown_delay_ms, l->plan.client_ms);
+		w->plan.client_ms -= MIN(s->config->shutdown_delay_ms, w->plan.client_ms);
 	}
-	l->plan.stops = true;
-	l->until_ms = until_ms;
-	pthread_mutex_unlock(&l->lock);
-	l->step_ms = 0;
+	w->plan.stops = true;
+	w->until_ms = until_ms;
+	pthread_mutex_unlock(&w->lock);
+	w->step_ms = 0;
 	/* An heir that is missing just now gets a moment to return, if there are copies for it. */
-	return (r->flows || (*r->heir && *r->effective_heir)) && lb_leave_holds_stop(l);
+	return (r->flows || (*r->heir && *r->effective_heir)) && lb_withdraw_holds_stop(w);
 }
 
-bool lb_leave_holds_stop(struct lb_leave *l)
+bool lb_withdraw_holds_stop(struct lb_withdrawal *w)
 {
-	(void)lb_leave_look(l);
-	return l->holds_stop;
+	(void)lb_withdraw_look(w);
+	return w->holds_stop;
 }
 
-bool lb_leave_has_hope(const struct lb_leave *l)
+bool lb_withdraw_has_hope(const struct lb_withdrawal *w)
 {
-	return l->found.facts.has_heir && l->found.facts.movable;
+	return w->found.facts.has_heir && w->found.facts.movable;
 }
 
 /* --- for others ------------------------------------------------------------------------------- */
 
-struct lb_leave *lb_service_leave(const struct lb_service *s)
+struct lb_withdrawal *lb_service_withdrawal(const struct lb_service *s)
 {
-	return s->leave;
+	return s->withdrawal;
 }
 
-enum lb_leave_phase lb_leave_phase(struct lb_leave *l)
+enum lb_withdraw_phase lb_withdraw_phase(struct lb_withdrawal *w)
 {
-	enum lb_leave_phase phase;
+	enum lb_withdraw_phase phase;
 
-	if (!l)
-		return LB_LEAVE_NONE;
-	pthread_mutex_lock(&l->lock);
-	phase = l->plan.phase;
-	pthread_mutex_unlock(&l->lock);
+	if (!w)
+		return LB_WITHDRAW_NONE;
+	pthread_mutex_lock(&w->lock);
+	phase = w->plan.phase;
+	pthread_mutex_unlock(&w->lock);
 	return phase;
 }
 
-void lb_leave_note_probe(struct lb_leave *l)
+void lb_withdraw_note_probe(struct lb_withdrawal *w)
 {
-	if (l)
-		__atomic_store_n(&l->probed_ms, lb_clock_ms(), __ATOMIC_RELAXED);
+	if (w)
+		__atomic_store_n(&w->probed_ms, lb_clock_ms(), __ATOMIC_RELAXED);
 }
 
-void lb_leave_report(struct lb_leave *l, struct lb_leave_report *ret)
+void lb_withdraw_report(struct lb_withdrawal *w, struct lb_withdraw_report *ret)
 {
 	uint64_t now_ms;
 
-	*ret = (struct lb_leave_report){.cut_in_ms = LB_DRAIN_OPEN};
-	if (!l)
+	*ret = (struct lb_withdraw_report){.cut_in_ms = LB_DRAIN_OPEN};
+	if (!w)
 		return;
-	pthread_mutex_lock(&l->lock);
+	pthread_mutex_lock(&w->lock);
 	now_ms = lb_clock_ms();
-	if (l->plan.phase) {
-		*ret = (struct lb_leave_report){
-			.phase = l->plan.phase,
-			.wait = l->plan.wait,
-			.blocked = l->plan.blocked,
-			.holds_sources = l->found.facts.holds_sources,
-			.since_ms = now_ms - l->begun_ms,
-			.cut_in_ms = l->until_ms >= LB_DRAIN_OPEN
-					     ? l->until_ms
-					     : l->until_ms - MIN(now_ms, l->until_ms),
-			.movable = l->found.facts.movable,
-			.bound = l->found.facts.bound,
-			.closed = l->closed,
-			.cut = l->cut,
+	if (w->plan.phase) {
+		*ret = (struct lb_withdraw_report){
+			.phase = w->plan.phase,
+			.wait = w->plan.wait,
+			.blocked = w->plan.blocked,
+			.holds_sources = w->found.facts.holds_sources,
+			.since_ms = now_ms - w->begun_ms,
+			.cut_in_ms = w->until_ms >= LB_DRAIN_OPEN
+					     ? w->until_ms
+					     : w->until_ms - MIN(now_ms, w->until_ms),
+			.movable = w->found.facts.movable,
+			.bound = w->found.facts.bound,
+			.closed = w->closed,
+			.cut = w->cut,
 		};
-		leave_describe(l, ret->text);
+		withdraw_describe(w, ret->text);
 	}
-	pthread_mutex_unlock(&l->lock);
+	pthread_mutex_unlock(&w->lock);
 }
 
 /* --- takeovers -------------------------------------------------------------------------------- */
 
 /* A leave that a stop has begun ends with its daemon. */
-json_t *lb_leave_export(struct lb_leave *l)
+json_t *lb_withdraw_export(struct lb_withdrawal *w)
 {
-	struct lb_leave_report r;
+	struct lb_withdraw_report r;
 
-	if (!l)
+	if (!w)
 		return NULL;
-	lb_leave_report(l, &r);
+	lb_withdraw_report(w, &r);
 	return json_pack("{s:b,s:i,s:I,s:I,s:b,s:I,s:I}", "tracked",
-			 leave_is_tracked(l, lb_clock_ms()), "phase",
-			 l->service->stop_ms ? LB_LEAVE_NONE : (int)r.phase, "since_ms",
+			 withdraw_is_tracked(w, lb_clock_ms()), "phase",
+			 w->service->stop_ms ? LB_WITHDRAW_NONE : (int)r.phase, "since_ms",
 			 (json_int_t)r.since_ms, "cut_in_ms",
 			 r.cut_in_ms < LB_DRAIN_OPEN ? (json_int_t)r.cut_in_ms : -1, "never",
 			 r.cut_in_ms == LB_DRAIN_NEVER, "closed", (json_int_t)r.closed, "cut",
 			 (json_int_t)r.cut);
 }
 
-static uint64_t leave_number(const json_t *told, const char *key)
+static uint64_t withdraw_number(const json_t *told, const char *key)
 {
 	return (uint64_t)MAX(json_integer_value(json_object_get(told, key)), 0);
 }
 
-void lb_leave_import(struct lb_leave *l, const json_t *told)
+void lb_withdraw_import(struct lb_withdrawal *w, const json_t *told)
 {
-	const uint64_t phase = leave_number(told, "phase");
+	const uint64_t phase = withdraw_number(told, "phase");
 
 	if (json_is_true(json_object_get(told, "tracked")))
-		lb_leave_note_probe(l);
-	if (!l || !phase)
+		lb_withdraw_note_probe(w);
+	if (!w || !phase)
 		return;
-	pthread_mutex_lock(&l->lock);
-	leave_start(l, (enum lb_leave_phase)MIN(phase, LB_LEAVE_RELEASING));
-	l->begun_ms -= MIN(leave_number(told, "since_ms"), l->begun_ms);
-	l->closed = leave_number(told, "closed");
-	l->cut = leave_number(told, "cut");
+	pthread_mutex_lock(&w->lock);
+	withdraw_start(w, (enum lb_withdraw_phase)MIN(phase, LB_WITHDRAW_RELEASING));
+	w->begun_ms -= MIN(withdraw_number(told, "since_ms"), w->begun_ms);
+	w->closed = withdraw_number(told, "closed");
+	w->cut = withdraw_number(told, "cut");
 	if (json_is_true(json_object_get(told, "never")))
-		leave_set_deadline(l, LB_DRAIN_NEVER);
+		withdraw_set_deadline(w, LB_DRAIN_NEVER);
 	else if (json_integer_value(json_object_get(told, "cut_in_ms")) >= 0)
-		leave_set_deadline(l, leave_number(told, "cut_in_ms"));
-	pthread_mutex_unlock(&l->lock);
+		withdraw_set_deadline(w, withdraw_number(told, "cut_in_ms"));
+	pthread_mutex_unlock(&w->lock);
 	lb_info("leave: this node goes on leaving");
 }
 
 /* --- create and free -------------------------------------------------------------------------- */
 
-int lb_leave_open(struct lb_service *s)
+int lb_withdraw_open(struct lb_service *s)
 {
-	LB_AUTO_FREE struct lb_leave *l = NULL;
+	LB_AUTO_FREE struct lb_withdrawal *w = NULL;
 
 	if (!lb_config_shares_addresses(s->config))
 		return 0;
-	l = calloc(1, sizeof(*l));
-	if (l)
-		l->fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
-	if (!l || l->fd < 0) {
+	w = calloc(1, sizeof(*w));
+	if (w)
+		w->fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
+	if (!w || w->fd < 0) {
 		int err = -errno;
 
 		lb_err("cluster: %s", strerror(-err));
 		return err;
 	}
-	l->service = s;
-	pthread_mutex_init(&l->lock, NULL);
-	s->leave = LB_TAKE_PTR(l);
+	w->service = s;
+	pthread_mutex_init(&w->lock, NULL);
+	s->withdrawal = LB_TAKE_PTR(w);
 	return 0;
 }
 
-void lb_leave_close(struct lb_leave **l)
+void lb_withdraw_close(struct lb_withdrawal **w)
 {
-	if (!*l)
+	if (!*w)
 		return;
-	lb_cleanup_close(&(*l)->fd);
-	pthread_mutex_destroy(&(*l)->lock);
-	free((*l)->clients);
-	free(LB_TAKE_PTR(*l));
+	lb_cleanup_close(&(*w)->fd);
+	pthread_mutex_destroy(&(*w)->lock);
+	free((*w)->clients);
+	free(LB_TAKE_PTR(*w));
 }

@@ -1,52 +1,52 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Decides the steps by which a node leaves. Pure: leave.c gathers the facts and acts.
+ * Decides the steps by which a node leaves. Pure: withdraw.c gathers the facts and acts.
  *
- *   WITHDRAWING --no new clients--> DRAINING --only flows with copies are left--> COPYING
+ *   DIVERTING ----no new clients--> DRAINING --only flows with copies are left--> COPYING
  *   (/readyz fails)                    ^                                             |
  *                                      +--the heir is lost-- RELEASING <--it has all-+
  *                                                            (/sourcez fails)
  *
  * The sources go last, because flows with sockets cannot follow them.
  */
-#ifndef LB_SERVICE_LEAVE_PLAN_H
-#define LB_SERVICE_LEAVE_PLAN_H
+#ifndef LB_SERVICE_WITHDRAW_PLAN_H
+#define LB_SERVICE_WITHDRAW_PLAN_H
 
 #include <stdbool.h>
 #include <stdint.h>
 
 /* Clients have stopped coming when none has come for this time, or for `shutdown_delay_ms`. */
-#define LB_LEAVE_QUIET_MS 3000u
+#define LB_WITHDRAW_QUIET_MS 3000u
 /* An heir may be missing for this time, as in its upgrade. */
-#define LB_LEAVE_HEIR_MS 3000u
+#define LB_WITHDRAW_HEIR_MS 3000u
 /* A step that needs only seconds is blocked after this time. */
-#define LB_LEAVE_PATIENCE_MS 15000u
+#define LB_WITHDRAW_PATIENCE_MS 15000u
 /* After its drain time, a stop waits so long for the copies, and so long for the handover. */
-#define LB_LEAVE_STOP_COPIES_MS   2000u
-#define LB_LEAVE_STOP_HANDOVER_MS 10000u
+#define LB_WITHDRAW_STOP_COPIES_MS   2000u
+#define LB_WITHDRAW_STOP_HANDOVER_MS 10000u
 
 /* A daemon hands these numbers to its successor. */
-enum lb_leave_phase {
-	LB_LEAVE_NONE,
-	LB_LEAVE_WITHDRAWING,
-	LB_LEAVE_DRAINING,
-	LB_LEAVE_COPYING,
-	LB_LEAVE_RELEASING,
+enum lb_withdraw_phase {
+	LB_WITHDRAW_NONE,
+	LB_WITHDRAW_DIVERTING,
+	LB_WITHDRAW_DRAINING,
+	LB_WITHDRAW_COPYING,
+	LB_WITHDRAW_RELEASING,
 };
 
 /* What has to happen before the node may be switched off. */
-enum lb_leave_wait {
-	LB_LEAVE_FOR_CLIENTS,  /* to stop coming */
-	LB_LEAVE_FOR_FLOWS,    /* to end, which no other node could continue */
-	LB_LEAVE_FOR_HEIR,     /* to be alive */
-	LB_LEAVE_FOR_COPIES,   /* to be acknowledged */
-	LB_LEAVE_FOR_SOURCES,  /* to move */
-	LB_LEAVE_FOR_HANDOVER, /* of the flows, whose sources have gone */
-	LB_LEAVE_FOR_NOTHING,
+enum lb_withdraw_wait {
+	LB_WITHDRAW_FOR_CLIENTS,  /* to stop coming */
+	LB_WITHDRAW_FOR_FLOWS,    /* to end, which no other node could continue */
+	LB_WITHDRAW_FOR_HEIR,     /* to be alive */
+	LB_WITHDRAW_FOR_COPIES,   /* to be acknowledged */
+	LB_WITHDRAW_FOR_SOURCES,  /* to move */
+	LB_WITHDRAW_FOR_HANDOVER, /* of the flows, whose sources have gone */
+	LB_WITHDRAW_FOR_NOTHING,
 };
 
-struct lb_leave_facts {
-	uint64_t quiet_ms; /* at least LB_LEAVE_QUIET_MS */
+struct lb_withdraw_facts {
+	uint64_t quiet_ms; /* at least LB_WITHDRAW_QUIET_MS */
 	uint64_t movable;  /* flows that another node could continue */
 	uint64_t bound;    /* all other flows */
 	bool new_clients;  /* have come since the last step */
@@ -57,9 +57,9 @@ struct lb_leave_facts {
 	bool has_deadline, overdue;
 };
 
-struct lb_leave_plan {
-	enum lb_leave_phase phase;
-	enum lb_leave_wait wait;
+struct lb_withdraw_plan {
+	enum lb_withdraw_phase phase;
+	enum lb_withdraw_wait wait;
 	bool stops;                 /* the daemon was told to stop, so no wait may be endless */
 	bool has_stepped;           /* the caller has begun to count clients */
 	bool quiet;                 /* clients have stopped coming */
@@ -70,15 +70,17 @@ struct lb_leave_plan {
 	uint64_t hope_until_ms;
 };
 
-/* Begins in <phase>, which is later than WITHDRAWING only after an upgrade. */
-void lb_leave_plan_begin(struct lb_leave_plan *p, enum lb_leave_phase phase, uint64_t now_ms);
+/* Begins in <phase>, which is later than DIVERTING only after an upgrade. */
+void lb_withdraw_plan_begin(struct lb_withdraw_plan *p, enum lb_withdraw_phase phase,
+			    uint64_t now_ms);
 /*
  * Follows the facts. When the phase has become COPYING, the caller copies all flows afresh before
  * it gathers the next facts.
  */
-void lb_leave_plan_step(struct lb_leave_plan *p, const struct lb_leave_facts *f, uint64_t now_ms);
+void lb_withdraw_plan_step(struct lb_withdraw_plan *p, const struct lb_withdraw_facts *f,
+			   uint64_t now_ms);
 /* Whether a daemon that stops has any reason to wait longer, after a step with the same facts. */
-bool lb_leave_plan_holds_stop(const struct lb_leave_plan *p, const struct lb_leave_facts *f,
-			      uint64_t now_ms);
+bool lb_withdraw_plan_holds_stop(const struct lb_withdraw_plan *p,
+				 const struct lb_withdraw_facts *f, uint64_t now_ms);
 
 #endif

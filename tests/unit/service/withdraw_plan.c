@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* The order in which a node leaves, and that a stop never waits for ever. */
-#include "service/leave_plan.h"
+#include "service/withdraw_plan.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -12,22 +12,22 @@
 
 #define STEP_MS 250u
 
-static struct lb_leave_plan plan;
-static struct lb_leave_facts facts;
+static struct lb_withdraw_plan plan;
+static struct lb_withdraw_facts facts;
 static uint64_t now_ms;
 
 /* A node with a living heir, whose keepalived tracks /sourcez. */
 static int begin(void **state)
 {
 	now_ms = 1;
-	facts = (struct lb_leave_facts){.quiet_ms = LB_LEAVE_QUIET_MS,
-					.movable = 5,
-					.bound = 2,
-					.has_heir = true,
-					.holds_sources = true,
-					.tracked = true};
-	lb_leave_plan_begin(&plan, LB_LEAVE_WITHDRAWING, now_ms);
-	lb_leave_plan_step(&plan, &facts, now_ms);
+	facts = (struct lb_withdraw_facts){.quiet_ms = LB_WITHDRAW_QUIET_MS,
+					   .movable = 5,
+					   .bound = 2,
+					   .has_heir = true,
+					   .holds_sources = true,
+					   .tracked = true};
+	lb_withdraw_plan_begin(&plan, LB_WITHDRAW_DIVERTING, now_ms);
+	lb_withdraw_plan_step(&plan, &facts, now_ms);
 	return 0;
 }
 
@@ -35,22 +35,22 @@ static void pass(uint64_t ms)
 {
 	for (uint64_t end_ms = now_ms + ms; now_ms < end_ms;) {
 		now_ms += STEP_MS;
-		lb_leave_plan_step(&plan, &facts, now_ms);
+		lb_withdraw_plan_step(&plan, &facts, now_ms);
 	}
 }
 
-#define assert_plan(in_phase, waits_for, is_blocked)                   \
-	do {                                                           \
-		assert_int_equal(plan.phase, LB_LEAVE_##in_phase);     \
-		assert_int_equal(plan.wait, LB_LEAVE_FOR_##waits_for); \
-		assert_int_equal(plan.blocked, is_blocked);            \
+#define assert_plan(in_phase, waits_for, is_blocked)                      \
+	do {                                                              \
+		assert_int_equal(plan.phase, LB_WITHDRAW_##in_phase);     \
+		assert_int_equal(plan.wait, LB_WITHDRAW_FOR_##waits_for); \
+		assert_int_equal(plan.blocked, is_blocked);               \
 	} while (0)
 
 static void release(void)
 {
 	facts.bound = 0;
 	facts.settled = true;
-	pass(LB_LEAVE_QUIET_MS + STEP_MS);
+	pass(LB_WITHDRAW_QUIET_MS + STEP_MS);
 }
 
 static void the_sources_go_last(void **state)
@@ -58,8 +58,8 @@ static void the_sources_go_last(void **state)
 	facts.new_clients = true;
 	pass(5000);
 	facts.new_clients = false;
-	pass(LB_LEAVE_QUIET_MS - STEP_MS);
-	assert_plan(WITHDRAWING, CLIENTS, false);
+	pass(LB_WITHDRAW_QUIET_MS - STEP_MS);
+	assert_plan(DIVERTING, CLIENTS, false);
 	pass(3600 * 1000);
 	assert_plan(DRAINING, FLOWS, false);
 	/* The copies of the beginning are stale by now. */
@@ -93,34 +93,34 @@ static void a_node_that_has_left_takes_that_back_when_clients_come(void **state)
 	assert_plan(RELEASING, CLIENTS, false);
 	facts.new_clients = false;
 	facts.bound = 1;
-	pass(LB_LEAVE_QUIET_MS);
+	pass(LB_WITHDRAW_QUIET_MS);
 	assert_plan(RELEASING, FLOWS, false);
 }
 
 static void clients_that_keep_coming_block_even_after_the_deadline(void **state)
 {
 	facts.new_clients = facts.has_deadline = facts.overdue = true;
-	pass(LB_LEAVE_PATIENCE_MS);
-	assert_plan(WITHDRAWING, CLIENTS, false);
-	pass(LB_LEAVE_QUIET_MS);
-	assert_plan(WITHDRAWING, CLIENTS, true);
+	pass(LB_WITHDRAW_PATIENCE_MS);
+	assert_plan(DIVERTING, CLIENTS, false);
+	pass(LB_WITHDRAW_QUIET_MS);
+	assert_plan(DIVERTING, CLIENTS, true);
 }
 
 static void a_long_shutdown_delay_is_no_blockage(void **state)
 {
 	facts.quiet_ms = 60000;
 	pass(facts.quiet_ms - STEP_MS);
-	assert_plan(WITHDRAWING, CLIENTS, false);
+	assert_plan(DIVERTING, CLIENTS, false);
 }
 
 /* As when `lbctl leave` comes while a reload waits for a name server. */
 static void time_before_the_first_step_is_not_quiet(void **state)
 {
-	facts = (struct lb_leave_facts){.quiet_ms = LB_LEAVE_QUIET_MS};
-	lb_leave_plan_begin(&plan, LB_LEAVE_WITHDRAWING, now_ms);
-	now_ms += 2 * LB_LEAVE_QUIET_MS;
-	pass(LB_LEAVE_QUIET_MS);
-	assert_plan(WITHDRAWING, CLIENTS, false);
+	facts = (struct lb_withdraw_facts){.quiet_ms = LB_WITHDRAW_QUIET_MS};
+	lb_withdraw_plan_begin(&plan, LB_WITHDRAW_DIVERTING, now_ms);
+	now_ms += 2 * LB_WITHDRAW_QUIET_MS;
+	pass(LB_WITHDRAW_QUIET_MS);
+	assert_plan(DIVERTING, CLIENTS, false);
 	pass(STEP_MS);
 	assert_plan(RELEASING, NOTHING, false);
 }
@@ -128,7 +128,7 @@ static void time_before_the_first_step_is_not_quiet(void **state)
 static void a_source_that_stays_blocks(void **state)
 {
 	release();
-	pass(LB_LEAVE_PATIENCE_MS);
+	pass(LB_WITHDRAW_PATIENCE_MS);
 	assert_plan(RELEASING, SOURCES, true);
 }
 
@@ -136,7 +136,7 @@ static void the_sources_stay_when_the_heir_is_lost(void **state)
 {
 	release();
 	facts.has_heir = false;
-	pass(LB_LEAVE_HEIR_MS - STEP_MS);
+	pass(LB_WITHDRAW_HEIR_MS - STEP_MS);
 	assert_plan(RELEASING, HEIR, false);
 	pass(STEP_MS);
 	assert_plan(DRAINING, HEIR, true);
@@ -150,7 +150,7 @@ static void the_sources_stay_when_the_heir_is_lost(void **state)
 
 static void a_node_that_only_passes_waits_for_all_flows(void **state)
 {
-	facts = (struct lb_leave_facts){.quiet_ms = LB_LEAVE_QUIET_MS, .bound = 1};
+	facts = (struct lb_withdraw_facts){.quiet_ms = LB_WITHDRAW_QUIET_MS, .bound = 1};
 	pass(3600 * 1000);
 	assert_plan(DRAINING, FLOWS, false);
 	facts.bound = 0;
@@ -160,7 +160,7 @@ static void a_node_that_only_passes_waits_for_all_flows(void **state)
 
 static bool holds_stop(void)
 {
-	return lb_leave_plan_holds_stop(&plan, &facts, now_ms);
+	return lb_withdraw_plan_holds_stop(&plan, &facts, now_ms);
 }
 
 static void a_stop_waits_for_an_untracked_source_until_its_time_is_over(void **state)
@@ -179,14 +179,14 @@ static void a_stop_without_flows_accepts_clients_until_they_go_elsewhere(void **
 {
 	plan.stops = facts.new_clients = true;
 	facts.movable = facts.bound = 0;
-	pass(LB_LEAVE_QUIET_MS);
+	pass(LB_WITHDRAW_QUIET_MS);
 	assert_true(holds_stop());
 	facts.tracked = false;
 	assert_false(holds_stop());
 	facts.tracked = facts.overdue = true;
 	assert_false(holds_stop());
 	facts.overdue = facts.new_clients = false;
-	pass(LB_LEAVE_QUIET_MS - STEP_MS);
+	pass(LB_WITHDRAW_QUIET_MS - STEP_MS);
 	assert_true(holds_stop());
 	pass(STEP_MS);
 	assert_false(holds_stop());
@@ -196,17 +196,17 @@ static void a_stop_drains_when_all_nodes_leave(void **state)
 {
 	plan.stops = facts.overdue = true;
 	facts.has_heir = false;
-	pass(LB_LEAVE_HEIR_MS - STEP_MS);
-	assert_true(holds_stop() && plan.phase < LB_LEAVE_RELEASING);
+	pass(LB_WITHDRAW_HEIR_MS - STEP_MS);
+	assert_true(holds_stop() && plan.phase < LB_WITHDRAW_RELEASING);
 	pass(STEP_MS);
-	assert_true(!holds_stop() && plan.phase < LB_LEAVE_RELEASING);
+	assert_true(!holds_stop() && plan.phase < LB_WITHDRAW_RELEASING);
 }
 
 /* Whatever happens after its drain time, a stop ends. */
 static void no_facts_hold_a_stop_for_ever(void **state)
 {
-	const uint64_t most_ms = LB_LEAVE_STOP_COPIES_MS + LB_LEAVE_HEIR_MS +
-				 LB_LEAVE_STOP_HANDOVER_MS + 2 * STEP_MS;
+	const uint64_t most_ms = LB_WITHDRAW_STOP_COPIES_MS + LB_WITHDRAW_HEIR_MS +
+				 LB_WITHDRAW_STOP_HANDOVER_MS + 2 * STEP_MS;
 	uint64_t seed = 57;
 
 	for (int round = 0; round < 20000; round++) {

@@ -1,26 +1,26 @@
 /* SPDX-License-Identifier: MIT */
-/* See leave.h. Also answers `leave` and `rejoin`, at once: it is lbctl that waits. */
-#include "admin/leave.h"
+/* See withdraw.h. Also answers `leave` and `rejoin`, at once: it is lbctl that waits. */
+#include "admin/withdraw.h"
 
 #include "admin/change.h"
 #include "backend/failover/drain.h"
 #include "service/service.h"
 
-json_t *lb_admin_leave_status(const struct lb_service *s)
+json_t *lb_admin_withdraw_status(const struct lb_service *s)
 {
 	static const char *const waits[] = {
-		[LB_LEAVE_FOR_CLIENTS] = "clients", [LB_LEAVE_FOR_FLOWS] = "flows",
-		[LB_LEAVE_FOR_HEIR] = "heir",       [LB_LEAVE_FOR_COPIES] = "copies",
-		[LB_LEAVE_FOR_SOURCES] = "sources", [LB_LEAVE_FOR_HANDOVER] = "handover",
-		[LB_LEAVE_FOR_NOTHING] = "nothing",
+		[LB_WITHDRAW_FOR_CLIENTS] = "clients", [LB_WITHDRAW_FOR_FLOWS] = "flows",
+		[LB_WITHDRAW_FOR_HEIR] = "heir",       [LB_WITHDRAW_FOR_COPIES] = "copies",
+		[LB_WITHDRAW_FOR_SOURCES] = "sources", [LB_WITHDRAW_FOR_HANDOVER] = "handover",
+		[LB_WITHDRAW_FOR_NOTHING] = "nothing",
 	};
-	struct lb_leave_report r;
+	struct lb_withdraw_report r;
 	const char *state;
 
-	lb_leave_report(lb_service_leave(s), &r);
+	lb_withdraw_report(lb_service_withdrawal(s), &r);
 	if (!r.phase)
 		return json_pack("{s:s}", "state", "serving");
-	state = r.wait == LB_LEAVE_FOR_NOTHING ? "left" : r.blocked ? "blocked" : "leaving";
+	state = r.wait == LB_WITHDRAW_FOR_NOTHING ? "left" : r.blocked ? "blocked" : "leaving";
 	return json_pack("{s:s,s:s,s:s,s:I,s:o*,s:b,s:I,s:I,s:I,s:I}", "state", state, "waits_for",
 			 waits[r.wait], "text", r.text, "since_ms", (json_int_t)r.since_ms,
 			 "cut_in_ms",
@@ -31,25 +31,25 @@ json_t *lb_admin_leave_status(const struct lb_service *s)
 }
 
 /* Returns the node's leave, or NULL after refusing the job. */
-static struct lb_leave *leave_of(struct lb_admin_job *job)
+static struct lb_withdrawal *withdraw_of(struct lb_admin_job *job)
 {
 	struct lb_service *s = job->opts->service;
-	struct lb_leave *l = lb_service_successor(s) ? NULL : lb_service_leave(s);
+	struct lb_withdrawal *w = lb_service_successor(s) ? NULL : lb_service_withdrawal(s);
 
 	if (lb_service_successor(s))
-		lb_admin_job_refuse(job, LB_ADMIN_HAS_LEFT);
-	else if (!l)
+		lb_admin_job_refuse(job, LB_ADMIN_HANDED_OVER);
+	else if (!w)
 		lb_admin_job_refuse(job,
 				    "this node shares no address with others (cluster.addresses), "
 				    "so it has nothing to leave; a stop drains its flows");
-	return l;
+	return w;
 }
 
-static void leave_answer(struct lb_admin_job *job, const char *refusal)
+static void withdraw_answer(struct lb_admin_job *job, const char *refusal)
 {
 	json_t *head =
 		refusal ? NULL
-			: json_pack("{s:o}", "leave", lb_admin_leave_status(job->opts->service));
+			: json_pack("{s:o}", "leave", lb_admin_withdraw_status(job->opts->service));
 
 	if (refusal)
 		lb_admin_job_refuse(job, refusal);
@@ -61,18 +61,18 @@ static void leave_answer(struct lb_admin_job *job, const char *refusal)
 
 void lb_admin_answer_leave(struct lb_admin_job *job)
 {
-	struct lb_leave *l = leave_of(job);
+	struct lb_withdrawal *w = withdraw_of(job);
 
-	if (l)
-		leave_answer(job, job->request.dry_run
-					  ? NULL
-					  : lb_leave_begin(l, lb_admin_deadline_of(job)));
+	if (w)
+		withdraw_answer(job, job->request.dry_run
+					     ? NULL
+					     : lb_withdraw_begin(w, lb_admin_deadline_of(job)));
 }
 
 void lb_admin_answer_rejoin(struct lb_admin_job *job)
 {
-	struct lb_leave *l = leave_of(job);
+	struct lb_withdrawal *w = withdraw_of(job);
 
-	if (l)
-		leave_answer(job, lb_leave_undo(l));
+	if (w)
+		withdraw_answer(job, lb_withdraw_undo(w));
 }

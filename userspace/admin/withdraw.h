@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 /* Describes how far this node has left its cluster. Admin thread. */
-#ifndef LB_ADMIN_LEAVE_H
-#define LB_ADMIN_LEAVE_H
+#ifndef LB_ADMIN_WITHDRAW_H
+#define LB_ADMIN_WITHDRAW_H
 
-#include "service/leave.h"
+#include "service/withdraw.h"
 
 /* Returns "state", and more unless that is "serving". NULL: out of memory. */
-json_t *lb_admin_leave_status(const struct lb_service *s);
+json_t *lb_admin_withdraw_status(const struct lb_service *s);
 
 #endif
