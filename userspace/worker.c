@@ -174,7 +174,6 @@ int lb_worker_new(struct lb_worker **ret, const struct lb_worker_opts *opts)
 	lb_slab_init(&env->shares, sizeof(struct lb_bandwidth_share));
 	lb_wakeup_queue_init(&env->wakeups, worker_wake);
 	env->limits = opts->limits;
-	env->carrier.segments = &opts->limits->segments;
 	env->carrier.pipes.budget = &opts->limits->fds;
 	env->account.log_format = opts->log_format;
 	env->account.log_line = opts->log_line ? worker_log_line : NULL;

@@ -193,6 +193,7 @@ struct lb_backend {
 	uint64_t kept_until_ms;  /* data of failover/absent; 0: that has no reference */
 	struct lb_causes causes;
 	struct lb_server_port server_port, check_port;
+	uint32_t mss; /* atomic: it takes segments of at least this size (tcp/sockets/segments.h) */
 	/* Only for `source: client`. */
 	struct lb_origin_network network;
 	struct lb_way_back way_back;
@@ -206,6 +207,8 @@ struct lb_pool {
 	struct lb_list left;    /* struct lb_backend: not in the set, but still referenced */
 	struct lb_list entries; /* struct lb_pool_entry, in the order of lb.yaml */
 	bool keeps_clients;     /* atomic: an entry has `source: client` */
+	/* Atomic, for tcp/sockets/segments.h: (valid until, ms) << 16 | MSS of clients; 0: none. */
+	uint64_t lowered_mss;
 	/* Clients that any of its backends has answered at their own address; [1]: IPv6. */
 	struct lb_witnesses witnesses[2];
 };

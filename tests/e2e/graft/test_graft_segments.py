@@ -3,10 +3,15 @@
 TCP segments of grafted flows: their sizes, checksums and options, the path MTU, and forged
 segments, which must do no more harm than to a direct connection.
 """
+import contextlib
+import socket
+
 import pytest
 
+from lbtest.daemon import rule
 from lbtest.grafting import (ACK, FIN, LISTEN, PSH, RST, SYN, accurate_ecn, forge, large_packets,
                              mtu, offloads, own_address, router, sysctls)
+from lbtest.lane import skip_without
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import wait_until
 from lbtest.talk import Talk, positions
@@ -44,6 +49,62 @@ def test_a_client_that_may_send_too_large_segments_is_not_grafted(grafting, net)
     with mtu(net, [BACKEND], 1400), g.talk(grafted=False) as talk:
         talk.exchange(1 << 20)
         g.end(talk, why="mss")
+
+
+@contextlib.contextmanager
+def announcing(net, side, to, mss):
+    """Sockets of <side> announce <mss> to the addresses <to>, but may send larger segments."""
+    net.ip(side, f"route add {to} dev eth0 advmss {mss}")
+    try:
+        yield
+    finally:
+        net.ip(side, f"route del {to} dev eth0")
+
+
+def mss_of(conn):
+    return conn.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG) + 12  # timestamps
+
+
+def judge(lb, net, port=LISTEN):
+    """Returns a new flow's `why`, and the MSS with which its client and its backend send."""
+    with Talk(net, (LB_ADDR[4], port), (BACKEND_ADDR[4], port)) as talk:
+        talk.exchange(1000)
+        client = f":{talk.client.getsockname()[1]}"
+        why, = wait_until(lambda: [f["why"] for f in lb.live_flows() if f["client"].endswith(client)
+                                   and (f["carrier"] == "graft" or f["why"] == "mss")],
+                          5, "the daemon has decided about a graft")
+        talk.exchange(100000)
+        sizes = mss_of(talk.client), mss_of(talk.server)
+        talk.finish()
+    return why, *sizes
+
+
+@pytest.fixture
+def two_rules(daemon):
+    lb = daemon({"rules": [rule(f"r{port}", f"{LB_ADDR[4]}:{port}", [f"{BACKEND_ADDR[4]}:{port}"],
+                                acceleration="graft") for port in (LISTEN, LISTEN + 64)]}).start()
+    skip_without("graft", lb)
+    return lb
+
+
+@pytest.mark.parametrize("mss", [536, 1400])
+def test_small_clients_are_grafted_and_others_keep_their_segments(two_rules, net, mss):
+    with announcing(net, CLIENT, LB_ADDR[4], mss):
+        # The first connection shows what the backend takes.
+        assert judge(two_rules, net) == ("mss", 1460, 1460)
+        assert judge(two_rules, net) == ("none", 1460, mss)
+    for port in LISTEN, LISTEN, LISTEN + 64, LISTEN + 64:
+        assert judge(two_rules, net, port) == ("none", 1460, 1460)
+
+
+@pytest.mark.parametrize("mss,later", [(1400, ("none", 1400)), (536, ("mss", 1460))])
+def test_a_small_backend_changes_only_its_own_rule_and_within_bounds(two_rules, net, mss, later):
+    with announcing(net, BACKEND, "10.81.1.1", mss), announcing(net, CLIENT, LB_ADDR[4], 500):
+        # The listener changes when it accepts the next client.
+        assert [judge(two_rules, net)[:2] for _ in range(2)] == [("mss", 1460)] * 2
+        wait_until(lambda: judge(two_rules, net)[:2] == later, 10, "the listeners have followed")
+    for _ in range(4):
+        assert judge(two_rules, net, LISTEN + 64) == ("none", 1460, 1460)
 
 
 def test_grafts_carry_packets_larger_than_64_kilobytes(grafting, net):

@@ -183,7 +183,7 @@ static bool accept_has_descriptors(struct lb_acceptor *a)
 static bool accept_clients(struct lb_acceptor *a)
 {
 	if (a->env->carrier.grafts)
-		lb_segments_follow(a->env->carrier.segments, a->port, a->watch.fd, &a->segments);
+		lb_segments_follow(a->rule->pool, a->watch.fd, &a->segments);
 	for (int i = 0; i < ACCEPTS_MAX; i++) {
 		struct lb_addr client;
 		socklen_t len = sizeof(client);
@@ -234,9 +234,9 @@ static void accept_on_retry(struct lb_timer *t)
 }
 
 int lb_accept_start(struct lb_acceptor *a, struct lb_flow_env *env, const struct lb_rule *rule,
-		    uint16_t port, int fd)
+		    int fd)
 {
-	*a = (struct lb_acceptor){.env = env, .rule = rule, .port = port, .watch.fd = -1};
+	*a = (struct lb_acceptor){.env = env, .rule = rule, .watch.fd = -1};
 	lb_timer_init(&a->retry, accept_on_retry);
 	return lb_watch_add(env->carrier.loop, &a->watch, fd, EPOLLIN, accept_on_connection);
 }

@@ -18,7 +18,6 @@ struct lb_acceptor {
 	struct lb_watch watch;
 	struct lb_flow_env *env;
 	const struct lb_rule *rule;
-	uint16_t port; /* where it listens */
 	struct lb_timer retry;
 	struct lb_segments_promise segments;
 	bool paused;
@@ -48,11 +47,11 @@ int lb_accept_adopt(int fd);
 int lb_accept_adopt_any(int fd);
 
 /*
- * Begins to accept connections from <fd>, which listens at <port> and which it takes over. Returns
- * 0, or -errno with <fd> still the caller's.
+ * Begins to accept connections from <fd>, which it takes over. Returns 0, or -errno with <fd> still
+ * the caller's.
  */
 int lb_accept_start(struct lb_acceptor *a, struct lb_flow_env *env, const struct lb_rule *rule,
-		    uint16_t port, int fd);
+		    int fd);
 /*
  * Accepts the connections in the backlog: their clients have completed the handshake and expect
  * service.

@@ -33,9 +33,10 @@ static int connect_socket_prepare(int fd, void *arg)
 
 static int connect_socket_prepare_graft(int fd, void *arg)
 {
-	const struct lb_session *s = arg;
+	struct lb_session *s = arg;
 
-	lb_segments_limit_backend(fd, s->pair.leg[LB_LEG_CLIENT].watch.fd);
+	s->pair.segments = (struct lb_segments){.pool = s->rule->pool, .backend = s->backend};
+	lb_segments_limit_backend(&s->pair.segments, fd, s->pair.leg[LB_LEG_CLIENT].watch.fd);
 	return connect_socket_prepare(fd, arg);
 }
 

@@ -13,7 +13,6 @@
 #include "tcp/session/walk.h"
 #include "tcp/session/way_back_probes.h"
 #include "tcp/sockets/carrier.h"
-#include "tcp/sockets/segments.h"
 
 struct lb_flow_table;
 struct lb_steer;
@@ -25,7 +24,6 @@ enum lb_ktls { LB_KTLS_UNTRIED, LB_KTLS_MISSING, LB_KTLS_IN_SERVICE };
 /* Counts and limits of flows that all workers share. */
 struct lb_flow_limits {
 	struct lb_fd_budget fds; /* counts the sessions */
-	struct lb_segments segments;
 	struct lb_flow_stores stores;
 	struct lb_nat *nat; /* the tables of the path `nat`; NULL: it is off */
 	uint32_t paused;    /* atomic: listeners that have paused accepting */

@@ -76,7 +76,7 @@ static void listener_set_keepalive(struct lb_listener *l)
 int lb_listener_start(struct lb_listener **pl, struct lb_flow_env *env, struct lb_list *listeners)
 {
 	struct lb_listener *l = *pl;
-	int err = lb_accept_start(&l->acceptor, env, l->rule, lb_addr_port(&l->addr), l->fd);
+	int err = lb_accept_start(&l->acceptor, env, l->rule, l->fd);
 
 	if (err)
 		return err;

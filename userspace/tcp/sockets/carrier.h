@@ -36,13 +36,13 @@
 #include "loop/loop.h"
 #include "rule/limits/budget.h"
 #include "tcp/sockets/pipe.h"
+#include "tcp/sockets/segments.h"
 #include "tcp/table/entries.h"
 #include "tls/heard.h"
 
 struct lb_pair;
 struct ssl_st; /* OpenSSL's SSL */
 struct lb_ports;
-struct lb_segments;
 
 struct lb_carrier {
 	enum lb_carrier_id id;
@@ -95,7 +95,6 @@ struct lb_carrier_env {
 	enum lb_why sockmap_why;           /* why <sockmap> is NULL */
 	struct lb_grafts *grafts;          /* shared by all workers; NULL: graft is not available */
 	enum lb_why graft_why;             /* why <grafts> is NULL */
-	struct lb_segments *segments;      /* shared by all workers */
 	uint32_t worker;
 	struct lb_pipe_pool pipes;
 	char *scratch;                  /* LB_SCRATCH_BYTES; holds nothing between calls */
@@ -241,6 +240,7 @@ struct lb_pair {
 	uint64_t first_ns; /* the first payload that the daemon has read from the backend; or 0 */
 	/* The backend's port allocator if leg 1's port is from it, or NULL. */
 	struct lb_ports *ports;
+	struct lb_segments segments;
 	struct lb_peer_reset reset;
 	enum lb_why why;    /* why the pair is not on a faster carrier */
 	int error;          /* error of the failed leg's socket, a positive errno; 0: no failure */

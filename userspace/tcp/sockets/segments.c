@@ -6,17 +6,15 @@
  */
 #include "tcp/sockets/segments.h"
 
+#include <linux/tcp.h>
 #include <netinet/in.h>
-#include <netinet/tcp.h>
 #include <sys/socket.h>
 
+#include "backend/pool.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 
-/*
- * TCP's timestamp option with its padding. getsockopt(TCP_MAXSEG) returns an mss without these
- * bytes.
- */
+/* TCP's timestamp option with its padding. tcpi_snd_mss and tcpi_advmss are without it. */
 #define TIMESTAMP_BYTES 12
 #define IPV4_HEADERS    40
 #define IPV6_HEADERS    60
@@ -25,6 +23,13 @@
  * below half of the first window.
  */
 #define SEGMENT_MAX 32000
+/*
+ * The smallest MSS of a backend that is passed on to clients: that of IPv6's minimum MTU. A backend
+ * also announces less when the path to one client has turned out to have a small MTU. Its kernel
+ * stores that MTU for our address (ip_rt_update_pmtu, ipv4_default_advmss). Below this size, the
+ * other clients keep their segments and their sockets.
+ */
+#define SEGMENT_MIN 1220
 /* A little longer than the kernel of a backend stores an MTU (net.ipv4.route.mtu_expires). */
 #define LOWER_MS (660u * 1000u)
 
@@ -36,11 +41,12 @@ static int segments_option(int fd, int level, int name)
 	return getsockopt(fd, level, name, &value, &len) ? 0 : value;
 }
 
-static void segments_limit(int fd, int mss)
+static int segments_limit(int fd, int mss)
 {
 	if (mss > SEGMENT_MAX)
 		mss = SEGMENT_MAX;
 	(void)setsockopt(fd, IPPROTO_TCP, TCP_MAXSEG, &mss, sizeof(mss));
+	return mss;
 }
 
 /* The MSS that the route to <addr> carries; 0: unknown. */
@@ -81,17 +87,9 @@ void lb_segments_limit_clients(int fd, int mss)
 	segments_limit(fd, mss);
 }
 
-void lb_segments_lower(struct lb_segments *s, uint16_t port, int mss)
+void lb_segments_follow(const struct lb_pool *pool, int fd, struct lb_segments_promise *promise)
 {
-	uint64_t said = (lb_clock_ms() + LOWER_MS) << 16 | (uint16_t)mss;
-
-	__atomic_store_n(&s->said[port % LB_SEGMENTS_PORTS], said, __ATOMIC_RELAXED);
-}
-
-void lb_segments_follow(const struct lb_segments *s, uint16_t port, int fd,
-			struct lb_segments_promise *promise)
-{
-	uint64_t said = __atomic_load_n(&s->said[port % LB_SEGMENTS_PORTS], __ATOMIC_RELAXED);
+	uint64_t said = __atomic_load_n(&pool->lowered_mss, __ATOMIC_RELAXED);
 	int mss;
 
 	if (!said)
@@ -107,10 +105,72 @@ void lb_segments_follow(const struct lb_segments *s, uint16_t port, int fd,
 	promise->now = mss;
 }
 
-void lb_segments_limit_backend(int fd, int client_fd)
+static uint32_t segments_with_options(const struct tcp_info *info, uint32_t payload)
 {
-	int mss = segments_option(client_fd, IPPROTO_TCP, TCP_MAXSEG);
+	return payload + (info->tcpi_options & TCPI_OPT_TIMESTAMPS ? TIMESTAMP_BYTES : 0);
+}
 
-	if (mss)
-		segments_limit(fd, mss + TIMESTAMP_BYTES);
+/* The MSS that we have announced to the peer. */
+static uint32_t segments_offered(const struct tcp_info *info)
+{
+	return segments_with_options(info, info->tcpi_advmss);
+}
+
+/* The MSS that the peer has announced, or less because of the route or TCP_MAXSEG. */
+static uint32_t segments_taken(const struct tcp_info *info)
+{
+	return segments_with_options(info, info->tcpi_snd_mss);
+}
+
+uint32_t lb_segments_mtu(const struct tcp_info *info, bool ipv6)
+{
+	return segments_offered(info) + (ipv6 ? IPV6_HEADERS : IPV4_HEADERS);
+}
+
+/*
+ * TCP_MAXSEG also caps the MSS that the kernel notes from the SYN-ACK (tcp_parse_options). So the
+ * limit of a small client hides whether the backend takes what that client was offered. Until a
+ * connection has shown that, such a flow cannot be grafted anyway, and is used to find out.
+ */
+void lb_segments_limit_backend(struct lb_segments *s, int fd, int client_fd)
+{
+	uint32_t known = __atomic_load_n(&s->backend->mss, __ATOMIC_RELAXED), offered, limit;
+	struct tcp_info client;
+	socklen_t len = sizeof(client);
+
+	if (getsockopt(client_fd, IPPROTO_TCP, TCP_INFO, &client, &len))
+		return;
+	offered = segments_offered(&client);
+	limit = segments_taken(&client);
+	if (limit < offered && known < offered)
+		limit = offered;
+	s->limit = (uint32_t)segments_limit(fd, (int)limit);
+}
+
+/* Returns the MSS that the backend is known to take, after a connection has shown <taken>. */
+static uint32_t segments_learn(const struct lb_segments *s, uint32_t taken, uint32_t offered)
+{
+	uint32_t known = __atomic_load_n(&s->backend->mss, __ATOMIC_RELAXED);
+	bool capped = taken >= s->limit;
+
+	if (taken != known && (!capped || taken > known)) {
+		known = taken;
+		__atomic_store_n(&s->backend->mss, known, __ATOMIC_RELAXED);
+	}
+	/* It is too late for this client. The next clients are told a smaller MSS. */
+	if (!capped && taken < offered && taken >= SEGMENT_MIN)
+		__atomic_store_n(&s->pool->lowered_mss, (lb_clock_ms() + LOWER_MS) << 16 | taken,
+				 __ATOMIC_RELAXED);
+	return known;
+}
+
+bool lb_segments_fit(const struct lb_segments *s, const struct tcp_info *client,
+		     const struct tcp_info *backend, bool ipv6)
+{
+	uint32_t offered = segments_offered(client), taken = segments_taken(backend);
+
+	if (s->limit)
+		taken = segments_learn(s, taken, offered);
+	return offered <= taken && lb_segments_mtu(client, ipv6) <= backend->tcpi_pmtu &&
+	       segments_offered(backend) <= segments_taken(client);
 }

@@ -250,7 +250,7 @@ def largest_received(conn):
 def mss_of_the_clients_syn_is_clamped(s):
     behind_firewall(s)
     s.run(f"iptables -t mangle -I PREROUTING -s {P} -p tcp --syn -j TCPMSS --set-mss 900")
-    s.path, s.graft = "altered", "mss"
+    s.path = "altered"
     client = s.hold()
     assert client.echo(20000) == "echo"
     assert 800 < largest_received(client.conn) <= 900

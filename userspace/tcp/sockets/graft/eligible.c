@@ -15,36 +15,12 @@
 #include "tcp/table/repair.h"
 #include "tcp/table/route.h"
 
-#define TS_OPTION    12u
-#define IPV4_HEADERS 40u
-#define IPV6_HEADERS 60u
 /*
  * Both legs must agree on these options. The program makes up for a difference in window scaling.
  */
 #define OPTIONS_EQUAL (TCPI_OPT_TIMESTAMPS | TCPI_OPT_SACK | TCPI_OPT_ECN)
 /* TCPI_OPT_USEC_TS of Linux 6.7: microsecond timestamps, which have another unit. */
 #define OPT_USEC_TS 64
-
-/* What the timestamps take from each segment. tcpi_snd_mss and tcpi_advmss are without it. */
-static uint32_t eligible_option_bytes(const struct tcp_info *info)
-{
-	return info->tcpi_options & TCPI_OPT_TIMESTAMPS ? TS_OPTION : 0;
-}
-
-/* The MSS that a leg's peer has announced, in which the timestamp option counts. */
-static uint32_t eligible_taken_by(const struct tcp_info *info)
-{
-	return info->tcpi_snd_mss + eligible_option_bytes(info);
-}
-
-/*
- * Whether the other peer takes the largest payload that leg <i>'s peer may send, by the MSS that we
- * announced.
- */
-static bool eligible_segments_fit(const struct tcp_info info[2], unsigned int i)
-{
-	return info[i].tcpi_advmss <= info[i ^ 1].tcpi_snd_mss;
-}
 
 static enum lb_why eligible_by_options(const struct tcp_info info[2])
 {
@@ -56,8 +32,7 @@ static enum lb_why eligible_by_options(const struct tcp_info info[2])
 	}
 	if ((info[0].tcpi_options ^ info[1].tcpi_options) & OPTIONS_EQUAL)
 		return LB_WHY_TCP_OPTIONS;
-	return eligible_segments_fit(info, 0) && eligible_segments_fit(info, 1) ? LB_WHY_NONE
-										: LB_WHY_MSS;
+	return LB_WHY_NONE;
 }
 
 static uint8_t eligible_wscale(const struct tcp_info *info, uint8_t scale)
@@ -103,10 +78,10 @@ enum lb_why lb_graft_eligible(const struct lb_pair *p, struct lb_graft_routes *r
 	if (lb_graft_sysctls_are_set(&p->env->grafts->sysctls, p->backend_probes_mtu))
 		return LB_WHY_TCP_SETTINGS;
 	why = eligible_by_options(ret->info);
-	/* It is too late for this client. The next clients are told a smaller MSS. */
-	if (why == LB_WHY_MSS && !eligible_segments_fit(ret->info, LB_LEG_CLIENT))
-		lb_segments_lower(p->env->segments, ntohs(ret->tuple[LB_LEG_CLIENT].dport),
-				  (int)eligible_taken_by(&ret->info[LB_LEG_BACKEND]));
+	if (why == LB_WHY_NONE &&
+	    !lb_segments_fit(&p->segments, &ret->info[LB_LEG_CLIENT], &ret->info[LB_LEG_BACKEND],
+			     ret->tuple[LB_LEG_BACKEND].ipv6))
+		why = LB_WHY_MSS;
 	/*
 	 * TCPI_OPT_ECN is set for classic ECN too, whose two flags mean something else than
 	 * AccECN's. Even two connections with AccECN cannot be joined, because each has its own
@@ -140,8 +115,7 @@ bool lb_graft_is_chained(struct lb_graft_table *table, const struct lb_graft_rou
 /* The value of lb_graft_leg.mtu for leg <i>. */
 static uint16_t eligible_mtu_for(const struct lb_graft_routes *w, unsigned int i)
 {
-	uint32_t mtu = w->info[i].tcpi_advmss + eligible_option_bytes(&w->info[i]) +
-		       (w->tuple[i].ipv6 ? IPV6_HEADERS : IPV4_HEADERS);
+	uint32_t mtu = lb_segments_mtu(&w->info[i], w->tuple[i].ipv6);
 
 	return (uint16_t)(mtu < LB_GRAFT_MTU_MAX ? mtu : LB_GRAFT_MTU_MAX);
 }
