@@ -14,7 +14,7 @@
 #include "flow/collect.h"
 #include "loop/thread.h"
 #include "tcp/nat/flows.h"
-#include "tcp/session/stalled.h"
+#include "tcp/session/passive.h"
 #include "tcp/sockets/sockmap/sockmap.h"
 #include "tcp/table/table.h"
 #include "udp/udp.h"

@@ -12,7 +12,7 @@
  *   admit    admit.c           checks access lists, connection limits  acl_denied, client_limit,
  *            acl.c             and rate limits                         rate_limited
  *            rate_limit.c
- *   slot     slot_stage.c      takes a slot in the rule's limit; while rule_limit, queue_full,
+ *   slot     admit.c           takes a slot in the rule's limit; while rule_limit, queue_full,
  *            rule_limit.c      there is none, the client waits         queue_timeout
  *   route    route_stage.c     peeks at the client's first bytes, and  tls_failed,
  *            client_hello.c    selects the rule's route for them       port_check,
@@ -70,12 +70,11 @@
 #include "tcp/session/admit.h"
 #include "tcp/session/connect.h"
 #include "tcp/session/copy.h"
+#include "tcp/session/passive.h"
 #include "tcp/session/proxy_protocol_stage.h"
 #include "tcp/session/recheck.h"
-#include "tcp/session/recovery.h"
 #include "tcp/session/route_stage.h"
 #include "tcp/session/session_graft.h"
-#include "tcp/session/slot_stage.h"
 #include "tcp/session/target.h"
 #include "tcp/session/terms.h"
 #include "tcp/session/tls_stage.h"

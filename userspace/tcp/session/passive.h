@@ -1,8 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Watches a flow whose backend is ejected, and reports when it shows that the backend works. An
- * accepted connection alone shows nothing: a broken server may accept and then reset. What does
- * depends on the backend's last failure:
+ * What open sessions show about their backends (passive_health).
+ *
+ * A flow is stalled when data to its backend was retransmitted several times and is still not
+ * acknowledged. Each such flow counts once against its backend.
+ *
+ * A recovery watches a flow whose backend is ejected, and reports when it shows that the backend
+ * works. An accepted connection alone shows nothing: a broken server may accept and then reset.
+ * What does depends on the backend's last failure:
  *
  *   any       The backend has sent data. Or it has taken data, and the flow has ended in order.
  *   connect   It is also enough that the flow has lasted for a second, or has ended in order.
@@ -14,10 +19,17 @@
  * The flow stays on relay until then, or until the ejection ends. Other flows cost nothing. The
  * worker's thread only.
  */
-#ifndef LB_TCP_SESSION_RECOVERY_H
-#define LB_TCP_SESSION_RECOVERY_H
+#ifndef LB_TCP_SESSION_PASSIVE_H
+#define LB_TCP_SESSION_PASSIVE_H
 
+struct lb_flow_env;
 struct lb_session;
+
+/* Time between two calls of lb_stalled_check(), ms. */
+#define LB_STALLED_LOOK_MS 250u
+
+/* Checks some of the worker's flows; the next call continues with the others. Worker's thread. */
+void lb_stalled_check(struct lb_flow_env *env);
 
 /* Begins to watch <s>, which is about to be carried, if it chose an ejected backend. */
 void lb_recovery_begin(struct lb_session *s);

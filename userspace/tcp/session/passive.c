@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* See recovery.h. */
-#include "tcp/session/recovery.h"
+/* See passive.h. */
+#include "tcp/session/passive.h"
 
 #include <linux/tcp.h>
 #include <stdlib.h>
@@ -15,11 +15,50 @@
 #define LOOK_MAX_MS 250u
 /* A flow of this age shows that its backend accepts connections. */
 #define LASTED_MS 1000u
+/* One search for stalled flows must never make more system calls than for so many sessions. */
+#define SESSIONS_MAX 512
+/*
+ * Retransmission timeouts in a row after which a flow is stalled. Each is twice as long as the one
+ * before: together 1.4 s at least.
+ */
+#define TIMEOUTS 3
 
 struct lb_recovery {
 	struct lb_timer timer;
 	struct lb_session *session;
 };
+
+static bool stalled_has_repeated(const struct lb_session *s)
+{
+	struct tcp_info info;
+
+	return !lb_graft_socket_info(s->pair.leg[LB_LEG_BACKEND].watch.fd, &info) &&
+	       info.tcpi_retransmits >= TIMEOUTS;
+}
+
+void lb_stalled_check(struct lb_flow_env *env)
+{
+	struct lb_walk *walk = &env->stalled;
+
+	for (int i = 0; i < SESSIONS_MAX; i++) {
+		struct lb_session *s = lb_walk_next(env, walk);
+
+		if (!s) {
+			/*
+			 * All sessions were checked: the next call begins with the oldest ones
+			 * again.
+			 */
+			lb_walk_end(walk);
+			lb_walk_begin(env, walk);
+			return;
+		}
+		if (!s->served_by->failed || !s->carrying || s->stalled || !stalled_has_repeated(s))
+			continue;
+		s->stalled = true;
+		lb_causes_flow_failed(s->backend, "data was not acknowledged");
+		lb_rule_failed(s->served_by, s->backend, LB_FAILURE_STALLED, 0);
+	}
+}
 
 static uint64_t recovery_age_ms(const struct lb_session *s)
 {
