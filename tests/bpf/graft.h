@@ -27,6 +27,7 @@
 #define PINS     LB_PIN_ROOT "/" NAME
 #define PAIRS    8u
 #define MINUTE   60000u
+#define PRIORITY 0xf000u /* that of all released versions */
 /* The version of the tables of another daemon: not LB_GRAFT_ABI. */
 #define OTHER_ABI 77u
 
@@ -94,7 +95,7 @@ static inline void on_filter(void *arg, const struct lb_netlink_filter *f)
 {
 	struct tally *n = arg;
 
-	if (!strcmp(f->program, LB_GRAFT_PROGRAM) && f->priority == LB_GRAFT_PRIORITY) {
+	if (!strcmp(f->program, LB_GRAFT_PROGRAM) && f->priority == PRIORITY) {
 		n->ours++;
 		n->handle = f->handle;
 	} else {
@@ -134,7 +135,8 @@ static inline struct tally filters(const char *ifname)
 	struct lb_tcx_programs programs = tcx_at(ifname);
 	struct tally n = {};
 
-	assert_int_equal(lb_netlink_filters(index_of(ifname), on_filter, &n), 0);
+	assert_int_equal(lb_netlink_filters(index_of(ifname), LB_NETLINK_INGRESS, on_filter, &n),
+			 0);
 	for (size_t i = 0; i < programs.count; i++)
 		n.linked += is_graft_program(programs.id[i]);
 	n.ours += n.linked;
@@ -155,7 +157,7 @@ static inline uint32_t program_at(const struct lb_graft_table *t, const char *if
 
 	LIBBPF_OPTS(bpf_tc_hook, hook, .ifindex = (int)index_of(ifname),
 		    .attach_point = BPF_TC_INGRESS);
-	LIBBPF_OPTS(bpf_tc_opts, o, .handle = t->handle, .priority = LB_GRAFT_PRIORITY);
+	LIBBPF_OPTS(bpf_tc_opts, o, .handle = t->attacher.handle, .priority = PRIORITY);
 
 	if (lb_tcx_find(&programs, program_of(t->load.prog_fd)) >= 0)
 		return program_of(t->load.prog_fd);
@@ -212,7 +214,7 @@ static inline bool die_with_a_graft_at(bool no_tcx)
 
 	if (lb_graft_table_open(&t, &opts, &report))
 		return false;
-	t->no_tcx = no_tcx;
+	t->attacher.no_tcx = no_tcx;
 	t->pin.vanish = false;
 	if (lb_graft_table_attach(t, NULL, 0))
 		return false;
@@ -274,7 +276,7 @@ static inline void attach_foreign_filter(const char *ifname, uint32_t abi)
 	LB_AUTO_CLOSE int fd = bpf_obj_get(PINS "/tc_graft");
 	LIBBPF_OPTS(bpf_tc_hook, hook, .ifindex = (int)index_of(ifname),
 		    .attach_point = BPF_TC_INGRESS);
-	LIBBPF_OPTS(bpf_tc_opts, o, .prog_fd = fd, .priority = LB_GRAFT_PRIORITY,
+	LIBBPF_OPTS(bpf_tc_opts, o, .prog_fd = fd, .priority = PRIORITY,
 		    .handle = lb_links_handle(NAME, abi));
 
 	lb_netlink_clsact(index_of(ifname));
@@ -300,7 +302,7 @@ static inline void attach_somebody(const char *ifname)
 					     LB_ARRAY_SIZE(unspec), NULL);
 	LIBBPF_OPTS(bpf_tc_hook, hook, .ifindex = (int)index_of(ifname),
 		    .attach_point = BPF_TC_INGRESS);
-	LIBBPF_OPTS(bpf_tc_opts, o, .prog_fd = fd, .priority = LB_GRAFT_PRIORITY);
+	LIBBPF_OPTS(bpf_tc_opts, o, .prog_fd = fd, .priority = PRIORITY);
 
 	lb_netlink_clsact(index_of(ifname));
 	assert_int_equal(bpf_tc_attach(&hook, &o), 0);

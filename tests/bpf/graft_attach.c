@@ -166,7 +166,7 @@ static void lost_changes_are_made_up_for(void **state)
 
 	sandbox_required();
 	t = open_or_fail();
-	t->no_tcx = true;
+	t->attacher.no_tcx = true;
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
 	fd = mnl_socket_get_fd(host_watch.sockets[0]); /* of LB_CHANGE_LINKS */
 	assert_int_equal(setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &bytes, 4), 0);

@@ -43,7 +43,7 @@ static void the_filter_of_an_earlier_version_gives_way_to_a_link(void **state)
 
 	tcx_required();
 	t = open_or_fail();
-	t->no_tcx = true;
+	t->attacher.no_tcx = true;
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
 	assert_int_equal(filters("lbx").linked, 0);
 	lb_graft_table_close(t, true);
@@ -120,7 +120,7 @@ static void a_filter_that_somebody_removes_is_back_at_once(void **state)
 
 	sandbox_required();
 	t = open_or_fail();
-	t->no_tcx = true;
+	t->attacher.no_tcx = true;
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
 	follow(t);
 	assert_false(is_doubted(t, "lbx"));
@@ -166,9 +166,9 @@ static void a_filter_that_comes_before_ours_raises_doubts(void **state)
 
 	sandbox_required();
 	t = open_or_fail();
-	t->no_tcx = true;
+	t->attacher.no_tcx = true;
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
-	snprintf(command, sizeof(command), add, LB_GRAFT_PRIORITY + 1);
+	snprintf(command, sizeof(command), add, PRIORITY + 1);
 	sandbox_run(command);
 	follow(t);
 	assert_false(is_doubted(t, "lbx"));

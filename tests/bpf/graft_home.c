@@ -166,7 +166,7 @@ static void a_takeover_that_finds_no_tables_touches_nothing(void **state)
 
 	sandbox_required();
 	t = open_or_fail();
-	t->no_tcx = true;
+	t->attacher.no_tcx = true;
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
 	program = program_at(t, "lo");
 	lb_graft_table_entry(t, 3)->stage = LB_GRAFT_FULL;

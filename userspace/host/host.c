@@ -19,15 +19,10 @@ static void host_on_change(void *arg, const struct lb_change *c)
 {
 	struct lb_host *h = arg;
 
-	if (c->subject == LB_CHANGE_NEIGHBOURS) {
+	if (c->subject == LB_CHANGE_NEIGHBOURS)
 		lb_gateways_note(&h->gateways, c, &h->changes);
-		return;
-	}
-	if (c->subject != LB_CHANGE_TICK)
+	else if (c->subject != LB_CHANGE_TICK)
 		lb_changes_add(&h->changes, c->subject, &c->scope);
-	lb_links_note(h->links, c);
-	if (c->subject & (LB_CHANGE_TC | LB_CHANGE_TICK))
-		h->opts.on_tc(h->opts.links.arg, c->ifindex);
 }
 
 static void host_publish(struct lb_host *h)
@@ -126,7 +121,7 @@ int lb_host_open(struct lb_host **ret, const struct lb_host_opts *opts)
 
 	if (!h)
 		return -ENOMEM;
-	h->opts = *opts;
+	h->links = opts->links;
 	h->gateways.shared = opts->gateways;
 	h->gateways.watch = opts->watch;
 	h->reader = (struct lb_host_reader){opts->watch, ~0u, host_on_change, .arg = h};
@@ -139,29 +134,26 @@ int lb_host_open(struct lb_host **ret, const struct lb_host_opts *opts)
 	/* The watch comes first, so that a change while the host is being read is noticed. */
 	r = lb_host_watch_add(&h->reader);
 	if (!r)
-		r = lb_links_open(&h->links, &opts->links);
-	if (!r)
 		r = lb_offloads_open(&h->offloads, opts->joined);
 	if (!r)
 		r = lb_netlink_listen(NETLINK_ROUTE, 0, &h->route_socket);
 	if (!r)
 		r = lb_ipsec_read(&h->ipsec);
 	if (r)
-		lb_host_close(&h, true);
+		lb_host_close(&h);
 	else
 		(void)lb_loopback_follow(&h->loopback, true, lb_clock_ms());
 	*ret = h;
 	return r;
 }
 
-void lb_host_close(struct lb_host **ph, bool keep)
+void lb_host_close(struct lb_host **ph)
 {
 	struct lb_host *h = *ph;
 
 	if (!h)
 		return;
 	*ph = NULL;
-	lb_links_close(&h->links, keep);
 	lb_offloads_close(&h->offloads);
 	lb_netlink_close(&h->route_socket);
 	lb_host_watch_remove(&h->reader);

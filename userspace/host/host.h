@@ -20,16 +20,13 @@
 
 struct lb_host_opts {
 	struct lb_host_watch *watch;       /* borrowed; NULL: changes are not followed */
-	struct lb_links_opts links;        /* how the forwarding program is attached */
+	struct lb_links *links;            /* where the forwarding program is attached; borrowed */
 	struct lb_graft_gateway *gateways; /* the memory of the map lb_graft_hops; borrowed */
 	struct lb_joined *joined;          /* that of lb_graft_joined; borrowed */
-	/* Gets each LB_CHANGE_TC and each tick at once, with links.arg. <ifindex> 0: any. */
-	void (*on_tc)(void *arg, uint32_t ifindex);
 };
 
 /* The queries are lb_host_route() in route.h and lb_host_routes() in route_table.h. */
 struct lb_host {
-	struct lb_host_opts opts;
 	struct lb_host_reader reader;
 	struct lb_changes changes; /* since the last lb_host_follow() */
 	struct lb_links *links;
@@ -44,10 +41,10 @@ struct lb_host {
 	uint32_t routings; /* under <subscribers_lock>: changes in LB_CHANGE_ROUTING so far */
 };
 
-/* 0 or -errno. lb_links_attach() is still to be called. */
+/* 0 or -errno. The owner of opts->links attaches the program, and notes changes for them. */
 int lb_host_open(struct lb_host **ret, const struct lb_host_opts *opts);
-/* Detaches the program from every interface, unless <keep>. NULL inside is fine. */
-void lb_host_close(struct lb_host **h, bool keep);
+/* NULL inside is fine. */
+void lb_host_close(struct lb_host **h);
 
 /*
  * After lb_host_watch_read(): brings interfaces, gateways, IPsec policies and <loopback> up to

@@ -234,7 +234,7 @@ static void links_log_absent(struct lb_links *l, size_t seen)
 static int links_attach_one(struct lb_links *l, const struct lb_netlink_iface *i, bool wanted,
 			    bool first)
 {
-	struct lb_link link = {.ifindex = i->ifindex, .mtu = i->mtu};
+	struct lb_link link = {.ifindex = i->ifindex, .mtu = i->mtu, .type = i->type};
 	struct lb_link *old = links_find(l, i->ifindex);
 	bool fresh = false;
 	int r;
@@ -262,14 +262,22 @@ static int links_attach_one(struct lb_links *l, const struct lb_netlink_iface *i
 	if (r == -ENODEV)
 		return r; /* the interface was removed meanwhile */
 	memcpy(link.name, i->name, sizeof(link.name));
-	link.attached = !r;
+	link.attached = link.new_filters = !r;
 	link.complained = r || (old && old->complained);
 	if (r && !(old && old->complained))
-		lb_warn("%s: cannot attach to %s: %s", l->opts.what, i->name, l->opts.explain(r));
+		lb_warn("%s: cannot attach to %s: %s", l->opts.what, i->name,
+			l->opts.explain(l->opts.arg, r));
 	else if (!r && !first && fresh)
 		lb_info("%s: attached to %s", l->opts.what, i->name);
 	links_add(l, &link);
 	return r;
+}
+
+/* Lets lb_links_follow() try again in ROUTES_MS. */
+static void links_retry_later(struct lb_links *l)
+{
+	l->new_routes = true;
+	l->routes_ms = lb_clock_ms();
 }
 
 /*
@@ -282,8 +290,7 @@ static int links_reconcile(struct lb_links *l, bool first)
 
 	if (seen < 0) {
 		lb_warn("%s: cannot read the interfaces: %s", l->opts.what, strerror(-seen));
-		l->new_routes = true; /* so lb_links_follow() tries again in ROUTES_MS */
-		l->routes_ms = lb_clock_ms();
+		links_retry_later(l);
 		return seen;
 	}
 	links_drop_gone(l, (size_t)seen);
@@ -365,6 +372,7 @@ void lb_links_lose(struct lb_links *l, struct lb_link *link)
 	link->attached = false;
 	link->complained = true;
 	pthread_mutex_unlock(&l->lock);
+	l->new_links = true;
 }
 
 void lb_links_note(void *links, const struct lb_change *c)
@@ -372,6 +380,14 @@ void lb_links_note(void *links, const struct lb_change *c)
 	struct lb_links *l = links;
 
 	l->new_routes |= l->opts.routed && c->subject == LB_CHANGE_ROUTES;
+	for (size_t i = 0; c->subject == LB_CHANGE_TC && i < l->count; i++) {
+		if (c->ifindex && c->ifindex != l->links[i].ifindex)
+			continue;
+		l->links[i].new_filters = true;
+		/* The qdisc or filter that has kept the program away may be gone. */
+		if (!l->links[i].attached && !l->new_routes)
+			links_retry_later(l);
+	}
 	if (c->subject != LB_CHANGE_LINKS)
 		return;
 	l->new_links = true;

@@ -37,15 +37,18 @@ uint32_t lb_links_handle(const char *pin_name, uint32_t abi);
 struct lb_link {
 	uint32_t ifindex;
 	uint32_t mtu;
+	uint16_t type; /* ARPHRD_* */
 	bool attached;
-	bool doubted;    /* it is to be attached again; other threads go by <attached> meanwhile */
-	bool complained; /* the log already says why it is not attached */
+	bool doubted;     /* it is to be attached again; other threads go by <attached> meanwhile */
+	bool complained;  /* the log already says why it is not attached */
+	bool new_filters; /* its qdiscs or filters have changed; the owner resets it */
 	/*
 	 * For the program's owner, 0 at first; only the thread that calls lb_links_follow() uses
 	 * it. graft/guard.c keeps 1 + the number of programs that run before the graft program
 	 * here.
 	 */
 	uint32_t ahead;
+	uint64_t missed_ms; /* for the owner too: since when its filter is missing */
 	char name[IF_NAMESIZE];
 };
 
@@ -65,7 +68,7 @@ struct lb_links_opts {
 	 */
 	int (*attach)(void *arg, const struct lb_netlink_iface *i, bool wanted, bool *fresh);
 	void (*detach)(void *arg, const struct lb_link *link); /* NULL: always closed with <keep> */
-	const char *(*explain)(int err);
+	const char *(*explain)(void *arg, int err);
 };
 
 /* 0 or -errno; <opts> is copied. */
@@ -93,7 +96,7 @@ int lb_links_attach_again(struct lb_links *l);
 void lb_links_each(struct lb_links *l, void (*fn)(void *arg, struct lb_link *link), void *arg);
 /*
  * Notes that the program is no longer attached to <link>, which comes from lb_links_each().
- * lb_links_follow() attaches it again at the next change of interfaces or addresses.
+ * lb_links_follow() tries it again, also after changes of interfaces, addresses or its filters.
  */
 void lb_links_lose(struct lb_links *l, struct lb_link *link);
 
@@ -101,7 +104,7 @@ void lb_links_lose(struct lb_links *l, struct lb_link *link);
 void lb_links_note(void *links, const struct lb_change *c);
 /*
  * Attaches the program to new interfaces, after the changes that were noted. True when it has read
- * the interfaces again. With lb_links_opts.routed, call it at least once a second.
+ * the interfaces again. Call it at least once a second.
  */
 bool lb_links_follow(struct lb_links *l);
 

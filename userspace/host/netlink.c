@@ -291,13 +291,13 @@ static int netlink_dump_filters(uint32_t ifindex, enum lb_netlink_parent parent,
 	return r == -ENOENT || r == -EINVAL || r == -ENODEV ? 0 : r;
 }
 
-int lb_netlink_filters(uint32_t ifindex, void (*fn)(void *arg, const struct lb_netlink_filter *f),
-		       void *arg)
+int lb_netlink_filters(uint32_t ifindex, enum lb_netlink_parent parent,
+		       void (*fn)(void *arg, const struct lb_netlink_filter *f), void *arg)
 {
 	struct filters to = {fn, arg};
 
 	/* There is no restart function, because callers accept the same filter twice. */
-	return netlink_dump_filters(ifindex, LB_NETLINK_INGRESS, netlink_on_filter, NULL, &to);
+	return netlink_dump_filters(ifindex, parent, netlink_on_filter, NULL, &to);
 }
 
 struct earlier {

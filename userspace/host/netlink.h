@@ -47,6 +47,8 @@ int lb_netlink_ifaces(struct lb_netlink_iface *ret, size_t max);
  */
 int lb_netlink_addresses(void (*fn)(void *arg, const struct lb_addr *addr), void *arg);
 
+enum lb_netlink_parent { LB_NETLINK_INGRESS, LB_NETLINK_EGRESS, LB_NETLINK_ROOT_QDISC };
+
 /* A TC filter. */
 struct lb_netlink_filter {
 	uint32_t ifindex;
@@ -56,17 +58,16 @@ struct lb_netlink_filter {
 	char program[16];    /* name of its BPF program if libbpf attached it; else "" */
 };
 /*
- * Calls <fn> for every filter of the kind "bpf" at TC ingress of <ifindex>, for some perhaps twice.
+ * Calls <fn> for every filter of the kind "bpf" at <parent> of <ifindex>, for some perhaps twice.
  * 0, also when there are none, or -errno.
  */
-int lb_netlink_filters(uint32_t ifindex, void (*fn)(void *arg, const struct lb_netlink_filter *f),
-		       void *arg);
+int lb_netlink_filters(uint32_t ifindex, enum lb_netlink_parent parent,
+		       void (*fn)(void *arg, const struct lb_netlink_filter *f), void *arg);
 /*
  * Number of filters of any kind at TC ingress of <ifindex> that run before <priority>, or -errno.
  */
 int lb_netlink_filters_before(uint32_t ifindex, uint32_t priority);
 
-enum lb_netlink_parent { LB_NETLINK_INGRESS, LB_NETLINK_EGRESS, LB_NETLINK_ROOT_QDISC };
 /*
  * Whether <ifindex> has a filter of any kind at <parent> that <counts>: 1, 0 or -errno. A qdisc of
  * the kind "ingress" shows its filters for LB_NETLINK_EGRESS too.

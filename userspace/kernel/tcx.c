@@ -10,7 +10,6 @@
 #include <linux/bpf.h>
 
 #include "base/cleanup.h"
-#include "host/netlink.h"
 
 /* include/uapi/linux/bpf.h, since 6.6. */
 #define BPF_TCX_INGRESS   ((enum bpf_attach_type)46)
@@ -94,44 +93,4 @@ bool lb_tcx_may_be_named(uint32_t id, const char *name)
 	__u32 len = sizeof(info);
 
 	return fd < 0 || bpf_obj_get_info_by_fd(fd, &info, &len) || !strcmp(info.name, name);
-}
-
-int lb_tc_attach(uint32_t ifindex, uint32_t priority, uint32_t handle, int prog_fd, bool replace)
-{
-	LIBBPF_OPTS(bpf_tc_hook, hook, .ifindex = (int)ifindex, .attach_point = BPF_TC_INGRESS);
-	LIBBPF_OPTS(bpf_tc_opts, opts, .handle = handle, .priority = priority, .prog_fd = prog_fd,
-		    .flags = replace ? BPF_TC_F_REPLACE : 0);
-
-	return lb_netlink_clsact(ifindex) ?: bpf_tc_attach(&hook, &opts);
-}
-
-int lb_tc_detach(uint32_t ifindex, uint32_t priority, uint32_t handle)
-{
-	LIBBPF_OPTS(bpf_tc_hook, hook, .ifindex = (int)ifindex, .attach_point = BPF_TC_INGRESS);
-	LIBBPF_OPTS(bpf_tc_opts, opts, .handle = handle, .priority = priority);
-
-	return bpf_tc_detach(&hook, &opts);
-}
-
-uint32_t lb_tc_program_id(uint32_t ifindex, uint32_t priority, uint32_t handle)
-{
-	LIBBPF_OPTS(bpf_tc_hook, hook, .ifindex = (int)ifindex, .attach_point = BPF_TC_INGRESS);
-	LIBBPF_OPTS(bpf_tc_opts, opts, .handle = handle, .priority = priority);
-
-	return bpf_tc_query(&hook, &opts) ? 0 : opts.prog_id;
-}
-
-static void tc_on_filter(void *arg, const struct lb_netlink_filter *f)
-{
-	struct lb_tc_search *s = arg;
-
-	if (!strcmp(f->program, s->program) && f->priority == s->priority &&
-	    !((f->handle ^ s->handle) & s->mask) && s->count < LB_ARRAY_SIZE(s->found))
-		s->found[s->count++] = f->handle;
-}
-
-int lb_tc_search(uint32_t ifindex, struct lb_tc_search *s)
-{
-	s->count = 0;
-	return lb_netlink_filters(ifindex, tc_on_filter, s);
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Attaches programs at an interface's ingress: as classic TC filters, or by tcx.
+ * Attaches programs at an interface's ingress by tcx.
  *
  * With tcx a BPF link holds a program there (Linux 6.6). Such programs run before
  * the classic TC filters, and no tc(8) command removes them. The headers and the libbpf of Debian
@@ -51,23 +51,5 @@ int lb_tcx_link(int fd, struct lb_tcx_link *ret);
 uint32_t lb_tcx_program_id(int fd);
 /* False: program <id> has another <name>. Without CAP_SYS_ADMIN that is never known. */
 bool lb_tcx_may_be_named(uint32_t id, const char *name);
-
-/* --- classic TC filters, which a priority and a handle name ----------------------------------- */
-
-/* 0 or -errno. With <replace>, an existing filter gets the new program in one step. */
-int lb_tc_attach(uint32_t ifindex, uint32_t priority, uint32_t handle, int prog_fd, bool replace);
-int lb_tc_detach(uint32_t ifindex, uint32_t priority, uint32_t handle);
-/* The id of the filter's program; 0: there is no such filter. */
-uint32_t lb_tc_program_id(uint32_t ifindex, uint32_t priority, uint32_t handle);
-
-/* A search for the filters of a program whose handles are like <handle> in the bits of <mask>. */
-struct lb_tc_search {
-	const char *program;
-	uint32_t priority, handle, mask;
-	uint32_t found[16]; /* their handles */
-	size_t count;
-};
-/* Fills in s->found and s->count for <ifindex>. 0 or -errno. */
-int lb_tc_search(uint32_t ifindex, struct lb_tc_search *s);
 
 #endif

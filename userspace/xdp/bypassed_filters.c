@@ -9,6 +9,7 @@
 #include "base/cleanup.h"
 #include "host/nftables.h"
 #include "host/watch.h"
+#include "kernel/attach.h"
 #include "kernel/graft/load.h"
 #include "kernel/tcx.h"
 
@@ -41,24 +42,9 @@ static void bypassed_on_qdisc(void *arg, const struct lb_netlink_qdisc *q)
 	}
 }
 
-/*
- * Our own filters do nothing to the packets that XDP forwards. tc_admit decides about SYNs. Of
- * forwarded packets, tc_steer looks only at resets. tc_passing sees only packets without an entry.
- */
-static bool bypassed_is_foreign(const struct lb_netlink_filter *f)
-{
-	static const char *const ours[] = {LB_GRAFT_PROGRAM, "tc_admit", "tc_steer_in",
-					   "tc_steer_out", "tc_passing"};
-
-	for (size_t i = 0; i < LB_ARRAY_SIZE(ours); i++)
-		if (!strcmp(f->program, ours[i]))
-			return false;
-	return true;
-}
-
 static bool bypassed_is_before_graft(const struct lb_netlink_filter *f)
 {
-	return f->priority <= LB_GRAFT_PRIORITY && bypassed_is_foreign(f);
+	return f->priority <= lb_attach_rows[LB_ATTACH_GRAFT].priority && lb_attach_is_foreign(f);
 }
 
 static void bypassed_on_filter(void *arg, const struct lb_netlink_filter *f)
@@ -69,22 +55,28 @@ static void bypassed_on_filter(void *arg, const struct lb_netlink_filter *f)
 		at->graft_filter = f->program_id;
 }
 
+/*
+ * Our own filters do nothing to the packets that XDP forwards. tc_admit decides about SYNs. Of
+ * forwarded packets, tc_steer looks only at resets. tc_passing sees only packets without an entry.
+ */
 static int bypassed_read_filters(struct lb_xdp_bypassed_iface *at)
 {
 	uint32_t ifindex = at->link->ifindex;
-	int in = lb_netlink_has_filter(ifindex, LB_NETLINK_INGRESS,
-				       at->member ? bypassed_is_foreign : bypassed_is_before_graft);
+	int in =
+		lb_netlink_has_filter(ifindex, LB_NETLINK_INGRESS,
+				      at->member ? lb_attach_is_foreign : bypassed_is_before_graft);
 	/* A default qdisc, such as fq_codel, takes filters too. */
-	int out = lb_netlink_has_filter(ifindex, LB_NETLINK_ROOT_QDISC, bypassed_is_foreign);
+	int out = lb_netlink_has_filter(ifindex, LB_NETLINK_ROOT_QDISC, lb_attach_is_foreign);
 
 	if (!out && at->clsact)
-		out = lb_netlink_has_filter(ifindex, LB_NETLINK_EGRESS, bypassed_is_foreign);
+		out = lb_netlink_has_filter(ifindex, LB_NETLINK_EGRESS, lb_attach_is_foreign);
 	at->in.filter = in;
 	at->out.filter = out;
 	if (in < 0)
 		return in;
 	at->graft_filter = 0;
-	return out < 0 ? out : lb_netlink_filters(ifindex, bypassed_on_filter, at);
+	return out < 0 ? out
+		       : lb_netlink_filters(ifindex, LB_NETLINK_INGRESS, bypassed_on_filter, at);
 }
 
 static int bypassed_read_tc(struct lb_xdp_bypassed *s)

@@ -25,7 +25,7 @@ static void on_changes(struct lb_host_subscriber *s, unsigned int subjects)
 static unsigned int subjects_of(struct lb_host *host, const char *command)
 {
 	sandbox_run(command);
-	lb_host_watch_read(host->opts.watch);
+	lb_host_watch_read(host->reader.watch);
 	return lb_host_follow(host).subjects;
 }
 
@@ -47,7 +47,6 @@ static void subscribers_get_the_sum_of_the_changes(void **state)
 	assert_int_equal(lb_links_mtu(host->links, if_nametoindex("wa")), 1400);
 	assert_true(subjects_of(host, "ip rule add sport 7 lookup 9") & LB_CHANGE_ROUTES);
 	assert_true(subjects_of(host, "tc qdisc add dev wb clsact") & LB_CHANGE_TC);
-	assert_int_equal(last_tc, if_nametoindex("wb"));
 	for (struct listener *l = two; l < two + 2; l++) {
 		assert_int_equal(lb_loop_run(l->loop), 0);
 		assert_int_equal(l->heard, all);

@@ -18,13 +18,7 @@ static inline void begin(void)
 		    "ip -6 addr add 2001:db8:1::1/64 dev wb nodad");
 }
 
-static uint32_t last_tc; /* the interface whose TC has changed last */
-
-static inline void on_tc(void *arg, uint32_t ifindex)
-{
-	if (ifindex)
-		last_tc = ifindex;
-}
+static struct lb_host_reader links_reader;
 
 static inline int attach(void *arg, const struct lb_netlink_iface *i, bool wanted, bool *fresh)
 {
@@ -37,16 +31,14 @@ static inline struct lb_host *open_host(void)
 	static struct lb_graft_gateway gateways[LB_GRAFT_HOPS_MAX];
 	static struct lb_joined joined;
 	static struct lb_host_watch watch;
-	const struct lb_host_opts opts = {
-		.watch = &watch,
-		.links = {.what = "test", .routed = true, .attach = attach},
-		.gateways = gateways,
-		.joined = &joined,
-		.on_tc = on_tc,
-	};
+	const struct lb_links_opts links = {.what = "test", .routed = true, .attach = attach};
+	struct lb_host_opts opts = {.watch = &watch, .gateways = gateways, .joined = &joined};
 	struct lb_host *host;
 
 	memset(gateways, 0, sizeof(gateways));
+	assert_int_equal(lb_links_open(&opts.links, &links), 0);
+	links_reader = (struct lb_host_reader){&watch, ~0u, lb_links_note, .arg = opts.links};
+	assert_int_equal(lb_host_watch_add(&links_reader), 0);
 	assert_int_equal(lb_host_open(&host, &opts), 0);
 	assert_int_equal(lb_links_attach(host->links, NULL, 0), 0);
 	return host;
@@ -54,7 +46,10 @@ static inline struct lb_host *open_host(void)
 
 static inline void close_host(struct lb_host **host)
 {
-	lb_host_close(host, true);
+	lb_host_watch_remove(&links_reader);
+	if (*host)
+		lb_links_close(&(*host)->links, true);
+	lb_host_close(host);
 }
 
 #endif

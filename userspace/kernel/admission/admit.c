@@ -83,19 +83,18 @@ int lb_admit_open(struct lb_admit **ret, const struct lb_admit_opts *opts,
 	a->mode = opts->mode;
 	a->beside = opts->beside;
 	a->hook = opts->hook;
-	a->reader.watch = opts->watch;
 	a->insists = opts->mode != LB_ADMIT_MODE_AUTO || opts->forwards_at_xdp;
 	r = lb_pin_name(opts->instance, name);
 	if (r)
 		return LB_REFUSE(report, LB_WHY_PINS, r);
-	a->handle = lb_links_handle(name, LB_ADMIT_ABI);
+	a->handle = lb_attach_handle(LB_ATTACH_ADMISSION, name);
 	r = lb_probe_require(LB_PROBE_NEEDS_BPF, &report->why, report->detail,
 			     sizeof(report->detail));
 	if (r)
 		return r;
 	r = admit_load(a, report->detail, sizeof(report->detail));
 	if (!r)
-		r = lb_admit_attach_open(a);
+		r = lb_admit_attach_open(a, name, opts->watch);
 	if (r)
 		return LB_REFUSE(report, LB_WHY_LOAD, r);
 	*ret = LB_TAKE_PTR(a);

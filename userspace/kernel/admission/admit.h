@@ -75,7 +75,7 @@ void lb_admit_reclaim(struct lb_admit *a);
  */
 int lb_admit_attach(struct lb_admit *a, char *const *interfaces, size_t count);
 /*
- * After changes of interfaces, attaches the programs where they are missing. True when
+ * After changes of interfaces or filters, attaches the programs where they are missing. True when
  * addresses may have changed.
  */
 bool lb_admit_follow(struct lb_admit *a);

@@ -5,6 +5,7 @@
  * has the hook; the table lb_admit_cards limits it to those that were chosen here.
  */
 #include <errno.h>
+#include <net/if_arp.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -16,10 +17,7 @@
 #include "base/log.h"
 #include "host/driver.h"
 #include "kernel/admission/handle.h"
-#include "kernel/libbpf_log.h"
-#include "kernel/tcx.h"
 #include "kernel/xdp/hook.h"
-#include "tc_admit.skel.h"
 #include "xdp_admit.skel.h"
 
 static const char *const hooks[] = {
@@ -100,13 +98,6 @@ static int admit_attach_xdp(struct lb_admit *a, struct lb_admit_attachment *atta
 	return 0;
 }
 
-static int admit_attach_tc(const struct lb_admit *a, struct lb_admit_attachment *attachment)
-{
-	attachment->at = LB_ADMIT_AT_TC;
-	return lb_tc_attach(attachment->ifindex, LB_ADMIT_PRIORITY, a->handle,
-			    bpf_program__fd(a->tc->progs.tc_admit), true);
-}
-
 /* --- one interface ---------------------------------------------------------------------------- */
 
 static struct lb_admit_attachment *admit_attachment_of(struct lb_admit *a, uint32_t ifindex)
@@ -138,7 +129,7 @@ static void admit_log(const struct lb_admit_attachment *attachment)
 static int admit_attach_one(void *arg, const struct lb_netlink_iface *i, bool wanted, bool *fresh)
 {
 	struct lb_admit_attachment attachment = {.ifindex = i->ifindex, .at = LB_ADMIT_AT_TC};
-	struct lb_admit *a = arg;
+	struct lb_admit *a = lb_container_of(arg, struct lb_admit, attacher);
 	const struct lb_admit_attachment *old = admit_attachment_of(a, i->ifindex);
 	int r = 0;
 
@@ -156,7 +147,7 @@ static int admit_attach_one(void *arg, const struct lb_netlink_iface *i, bool wa
 	if (!old && attachment.wants_xdp && !admit_attach_xdp(a, &attachment))
 		lb_admit_set_iface(a, i->ifindex, i->mac);
 	if (attachment.at == LB_ADMIT_AT_TC)
-		r = admit_attach_tc(a, &attachment);
+		r = lb_attacher_put(&a->attacher, i->ifindex, i->type);
 	if (r)
 		return r;
 	*fresh = !old;
@@ -166,36 +157,29 @@ static int admit_attach_one(void *arg, const struct lb_netlink_iface *i, bool wa
 	return 0;
 }
 
-/* At XDP the hook stays. */
-static void admit_detach(void *arg, const struct lb_link *link)
+static bool admit_is_at_xdp(struct lb_attacher *attacher, uint32_t ifindex)
 {
-	struct lb_admit *a = arg;
-	const struct lb_admit_attachment *attachment = admit_attachment_of(a, link->ifindex);
+	struct lb_admit *a = lb_container_of(attacher, struct lb_admit, attacher);
+	const struct lb_admit_attachment *attachment = admit_attachment_of(a, ifindex);
 
-	if (attachment && attachment->at == LB_ADMIT_AT_TC)
-		(void)lb_tc_detach(link->ifindex, LB_ADMIT_PRIORITY, a->handle);
-}
-
-static const char *admit_explain(int err)
-{
-	return err == -EPROTONOSUPPORT ? "its packets have no Ethernet header" : strerror(-err);
+	return attachment && attachment->at != LB_ADMIT_AT_TC;
 }
 
 /* --- the interface ---------------------------------------------------------------------------- */
 
 int lb_admit_attach(struct lb_admit *a, char *const *interfaces, size_t count)
 {
-	return lb_links_attach(a->links, interfaces, count);
+	return lb_links_attach(a->attacher.links, interfaces, count);
 }
 
-/* Forgets interfaces that were removed, or have left the namespace. */
+/* Forgets interfaces that were removed, have left the namespace, or take no filter any more. */
 static void admit_forget_gone(struct lb_admit *a)
 {
 	bool at_xdp = false;
 
 	pthread_mutex_lock(&a->lock);
 	for (size_t i = a->attachments_count; i--;) {
-		if (lb_links_is_attached(a->links, a->attachments[i].ifindex))
+		if (lb_links_is_attached(a->attacher.links, a->attachments[i].ifindex))
 			continue;
 		at_xdp |= a->attachments[i].wants_xdp;
 		a->attachments[i] = a->attachments[--a->attachments_count];
@@ -221,7 +205,7 @@ static void admit_refresh_ifaces(struct lb_admit *a)
 
 bool lb_admit_follow(struct lb_admit *a)
 {
-	if (!lb_links_follow(a->links))
+	if (!lb_attacher_follow(&a->attacher))
 		return false;
 	admit_forget_gone(a);
 	admit_refresh_ifaces(a);
@@ -238,13 +222,19 @@ static void admit_check_one(struct lb_admit *a, const struct lb_admit_attachment
 	if (!old->wants_xdp || (was_at_tc && !a->insists))
 		return;
 	r = admit_attach_xdp(a, &now);
-	if (was_at_tc == (r != 0) || (r && admit_attach_tc(a, &now)))
+	if (was_at_tc == (r != 0))
 		return;
+	if (r)
+		now.at = LB_ADMIT_AT_TC;
+	/* After a failure the attacher misses the filter, and deals with that. */
+	if (r && lb_attacher_put(&a->attacher, now.ifindex, ARPHRD_ETHER))
+		lb_links_note(a->attacher.links,
+			      &(struct lb_change){LB_CHANGE_TC, .ifindex = now.ifindex});
 	admit_remember(a, &now);
 	admit_log(&now);
 	admit_refresh_ifaces(a);
 	if (was_at_tc)
-		(void)lb_tc_detach(now.ifindex, LB_ADMIT_PRIORITY, a->handle);
+		lb_attacher_remove(&a->attacher, now.ifindex, false);
 }
 
 void lb_admit_check(struct lb_admit *a)
@@ -271,30 +261,23 @@ size_t lb_admit_links(struct lb_admit *a, struct lb_admit_link *ret, size_t max)
 
 /* --- life ------------------------------------------------------------------------------------- */
 
-int lb_admit_attach_open(struct lb_admit *a)
+int lb_admit_attach_open(struct lb_admit *a, const char *name, struct lb_host_watch *watch)
 {
-	const struct lb_links_opts opts = {
-		.what = "admission",
-		.arg = a,
-		.attach = admit_attach_one,
-		.detach = admit_detach,
-		.explain = admit_explain,
-	};
 	int r;
 
 	a->attachments = calloc(LB_LINKS_MAX, sizeof(*a->attachments));
 	a->seen = calloc(LB_LINKS_MAX, sizeof(*a->seen));
 	if (!a->attachments || !a->seen)
 		return -ENOMEM;
-	r = a->beside ? 0 : lb_admit_sweep(a->handle, true, NULL);
+	r = a->beside ? 0 : lb_admit_sweep(a->handle, true);
 	/* Without CAP_SYS_ADMIN the programs of dead daemons are not found, but they do no harm. */
 	if (r && r != -EPERM)
 		lb_info("admission: what earlier daemons left cannot be taken away: %s",
 			strerror(-r));
-	r = lb_links_open(&a->links, &opts);
-	a->reader = (struct lb_host_reader){a->reader.watch, LB_CHANGE_LINKS, lb_links_note,
-					    .arg = a->links};
-	return r ? r : lb_host_watch_add(&a->reader);
+	a->attacher = (struct lb_attacher){&a->tc_object, .attach = admit_attach_one,
+					   .is_elsewhere = admit_is_at_xdp};
+	r = lb_attacher_open(&a->attacher, LB_ATTACH_ADMISSION, name);
+	return r ?: lb_attacher_watch(&a->attacher, watch);
 }
 
 static void admit_leave_hook(const struct lb_admit *a)
@@ -305,35 +288,25 @@ static void admit_leave_hook(const struct lb_admit *a)
 
 void lb_admit_leave_links(struct lb_admit *a)
 {
-	uint32_t ours;
-
 	if (!a)
 		return;
-	ours = lb_tcx_program_id(bpf_program__fd(a->tc->progs.tc_admit));
-	lb_libbpf_log_quiet(true);
-	for (size_t i = 0; i < a->attachments_count && ours; i++) {
-		uint32_t ifindex = a->attachments[i].ifindex;
-
-		/* A filter in which another program has replaced ours stays. */
-		if (a->attachments[i].at == LB_ADMIT_AT_TC &&
-		    lb_tc_program_id(ifindex, LB_ADMIT_PRIORITY, a->handle) == ours)
-			(void)lb_tc_detach(ifindex, LB_ADMIT_PRIORITY, a->handle);
-	}
-	lb_libbpf_log_quiet(false);
+	/* A filter in which another program has replaced ours stays. */
+	for (size_t i = 0; i < a->attachments_count; i++)
+		lb_attacher_remove(&a->attacher, a->attachments[i].ifindex, true);
 	admit_leave_hook(a);
-	lb_host_watch_remove(&a->reader);
+	lb_host_watch_remove(&a->attacher.reader);
 	a->left = true;
 }
 
 void lb_admit_reclaim(struct lb_admit *a)
 {
-	(void)lb_links_attach_again(a->links);
+	(void)lb_links_attach_again(a->attacher.links);
 }
 
 void lb_admit_attach_close(struct lb_admit *a)
 {
-	lb_links_close(&a->links, a->left);
-	lb_host_watch_remove(&a->reader);
+	/* At XDP the hook stays. */
+	lb_attacher_close(&a->attacher, a->left);
 	admit_leave_hook(a);
 	free(a->attachments);
 	free(a->seen);

@@ -5,8 +5,8 @@
 
 #include <pthread.h>
 
-#include "host/links.h"
 #include "kernel/admission/admit.h"
+#include "kernel/attach.h"
 #include "kernel/object.h"
 
 struct tc_admit;
@@ -15,11 +15,6 @@ struct xdp_admit;
 #define LB_ADMIT_TC_PROGRAM  "tc_admit"
 #define LB_ADMIT_XDP_PROGRAM "xdp_admit"
 #define LB_ADMIT_META        "lb_admit_meta"
-/*
- * The priority of our TC filters. They run before the filters of grafts (kernel/graft/load.h),
- * which never see the SYN of a refused client.
- */
-#define LB_ADMIT_PRIORITY 0xefffu
 
 enum lb_admit_at { LB_ADMIT_AT_XDP_NATIVE, LB_ADMIT_AT_XDP_GENERIC, LB_ADMIT_AT_TC };
 
@@ -44,8 +39,7 @@ struct lb_admit {
 	uint32_t refused;                /* atomic: entries of lb_refused */
 
 	/* For attach.c. */
-	struct lb_host_reader reader;
-	struct lb_links *links;
+	struct lb_attacher attacher;
 	struct xdp_admit *xdp;
 	struct lb_netlink_iface *seen; /* LB_LINKS_MAX, scratch */
 	int ifaces_fd;                 /* lb_admit_cards; -1: XDP is not loaded */
@@ -68,7 +62,7 @@ int lb_admit_load_xdp(struct lb_admit *a);
 /*
  * Called when the tables are loaded. 0 or -errno; lb_admit_attach_close() follows in either case.
  */
-int lb_admit_attach_open(struct lb_admit *a);
+int lb_admit_attach_open(struct lb_admit *a, const char *name, struct lb_host_watch *watch);
 void lb_admit_attach_close(struct lb_admit *a);
 /* Tells the XDP program that frames for <mac> that arrive over <ifindex> are for this host. */
 void lb_admit_set_iface(struct lb_admit *a, uint32_t ifindex, const uint8_t mac[6]);
@@ -77,10 +71,9 @@ void lb_admit_set_iface(struct lb_admit *a, uint32_t ifindex, const uint8_t mac[
 
 /*
  * Detaches admission programs from every interface of this network namespace: those of <instance>
- * (a handle), and with <dead_too> also those whose daemon's deadline has passed. Calls <removed>
- * (may be NULL) for each. 0 or the first -errno. Needs CAP_SYS_ADMIN.
+ * (a handle), and with <dead_too> also those whose daemon's deadline has passed. Without it, prints
+ * a line for each to stdout. 0 or the first -errno. Needs CAP_SYS_ADMIN.
  */
-int lb_admit_sweep(uint32_t instance, bool dead_too,
-		   void (*removed)(const char *interface, const char *program));
+int lb_admit_sweep(uint32_t instance, bool dead_too);
 
 #endif

@@ -14,13 +14,11 @@
 #include "kernel/admission/handle.h"
 #include "kernel/libbpf_log.h"
 #include "kernel/pin.h"
-#include "kernel/tcx.h"
 #include "kernel/xdp/dispatcher.h"
 
 struct sweep {
 	uint32_t instance;
 	bool dead_too;
-	void (*removed)(const char *interface, const char *program);
 };
 
 /* Whether this sweep may detach program <fd>. */
@@ -33,50 +31,43 @@ static bool sweep_is_ours(const void *sweep, int fd)
 	       (meta.instance == s->instance || (s->dead_too && meta.lease_ns < lb_clock_ns()));
 }
 
-/* Detaches our TC programs from <ifindex>. Returns their number, or -errno. */
-static int sweep_tc(const struct sweep *s, uint32_t ifindex)
+static bool sweep_selects_filter(void *sweep, const struct lb_netlink_filter *f)
 {
-	struct lb_tc_search all = {.program = LB_ADMIT_TC_PROGRAM, .priority = LB_ADMIT_PRIORITY};
-	int r = lb_tc_search(ifindex, &all), n = 0;
+	LB_AUTO_CLOSE int fd = bpf_prog_get_fd_by_id(f->program_id);
+	const struct sweep *s = sweep;
 
-	for (size_t i = 0; i < all.count && !r; i++) {
-		LB_AUTO_CLOSE int fd = bpf_prog_get_fd_by_id(
-			lb_tc_program_id(ifindex, all.priority, all.found[i]));
-
-		/* `--unload` without CAP_SYS_ADMIN cannot open it, and goes by the handle. */
-		if (!(!s->dead_too && all.found[i] == s->instance) && !sweep_is_ours(s, fd))
-			continue;
-		r = lb_tc_detach(ifindex, all.priority, all.found[i]);
-		n += !r;
-	}
-	return r ? r : n;
+	/* `--unload` without CAP_SYS_ADMIN cannot open it, and goes by the handle. */
+	return (!s->dead_too && f->handle == s->instance) || sweep_is_ours(s, fd);
 }
 
-static int sweep_one(void *sweep, const struct lb_netlink_iface *i)
+static void sweep_print_filter(const char *ifname, uint32_t handle)
+{
+	printf("removed " LB_ADMIT_TC_PROGRAM " from %s\n", ifname);
+}
+
+static int sweep_xdp(void *sweep, const struct lb_netlink_iface *i)
 {
 	const struct sweep *s = sweep;
-	int tc, xdp;
+	int r = lb_xdp_dispatcher_detach(i->ifindex, sweep_is_ours, s);
+
+	if (r > 0 && !s->dead_too)
+		printf("removed " LB_ADMIT_XDP_PROGRAM " from %s\n", i->name);
+	return r < 0 ? r : 0;
+}
+
+int lb_admit_sweep(uint32_t instance, bool dead_too)
+{
+	struct sweep s = {instance, dead_too};
+	const struct lb_attach_filters filters = {.ignored = ~0u,
+						  .selects = sweep_selects_filter,
+						  .arg = &s,
+						  .removed = dead_too ? NULL : sweep_print_filter};
+	int tc;
 
 	lb_libbpf_log_quiet(true);
-	tc = sweep_tc(s, i->ifindex);
+	tc = lb_attach_sweep(LB_ATTACH_ADMISSION, filters);
 	lb_libbpf_log_quiet(false);
-	xdp = lb_xdp_dispatcher_detach(i->ifindex, sweep_is_ours, s);
-	if (xdp > 0 && s->removed)
-		s->removed(i->name, LB_ADMIT_XDP_PROGRAM);
-	if (tc > 0 && s->removed)
-		s->removed(i->name, LB_ADMIT_TC_PROGRAM);
-	return xdp < 0 ? xdp : tc < 0 ? tc : 0;
-}
-
-int lb_admit_sweep(uint32_t instance, bool dead_too,
-		   void (*removed)(const char *interface, const char *program))
-{
-	return lb_links_sweep(sweep_one, &(struct sweep){instance, dead_too, removed});
-}
-
-static void sweep_report(const char *interface, const char *program)
-{
-	printf("removed %s from %s\n", program, interface);
+	return lb_links_sweep(sweep_xdp, &s) ?: tc;
 }
 
 int lb_admit_unload(const char *instance)
@@ -85,5 +76,5 @@ int lb_admit_unload(const char *instance)
 
 	if (lb_pin_name(instance, name))
 		return -EINVAL;
-	return lb_admit_sweep(lb_links_handle(name, LB_ADMIT_ABI), false, sweep_report);
+	return lb_admit_sweep(lb_attach_handle(LB_ATTACH_ADMISSION, name), false);
 }

@@ -79,11 +79,12 @@ void lb_graft_foreign_open(struct lb_graft_table *t)
  */
 static int foreign_remove_one(const struct lb_graft_table *t, const struct lb_graft_foreign *f)
 {
+	const struct lb_attach_filters filters = {.handle = lb_links_handle(t->pin.name, f->abi)};
 	struct lb_graft_pin_names names;
 	char name[16];
 	int r;
 
-	r = lb_graft_attach_sweep(lb_links_handle(t->pin.name, f->abi), ~0u, NULL);
+	r = lb_attach_sweep(LB_ATTACH_GRAFT, filters);
 	if (!r)
 		r = lb_graft_tcx_sweep(&t->pin, f->abi, NULL);
 	if (!r)

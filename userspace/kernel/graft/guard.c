@@ -1,15 +1,16 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See guard.h. While the program is detached, a packet of a graft finds no socket, and our TCP
- * stack resets its sender. So the program has to be attached again before the next packet comes.
+ * graft_guard: deals with packets that miss the graft program. Others may detach it, or attach
+ * programs that run before it and keep packets from it.
+ *
+ * While the program is detached, a packet of a graft finds no socket, and our TCP stack resets its
+ * sender. So kernel/attach.c has to attach the program again before the next packet comes.
  * Grafts that may have missed packets are in doubt for a while: the flow table asks their peers
  * whether they are alive.
  */
-#include "kernel/graft/guard.h"
-
-#include <errno.h>
 #include <string.h>
 
+#include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
 #include "kernel/graft/handle.h"
@@ -17,11 +18,6 @@
 /* Long enough for three probes, a second apart, of peers that are silent for three seconds. */
 #define DOUBT_MS 20000u
 #define LOOPBACK 1u /* ifindex of lo in every namespace (include/linux/netdevice.h) */
-
-struct check {
-	struct lb_graft_table *t;
-	uint32_t ifindex; /* 0: every interface */
-};
 
 static void guard_doubt(struct lb_graft_table *t, uint32_t ifindex)
 {
@@ -34,12 +30,10 @@ static void guard_doubt(struct lb_graft_table *t, uint32_t ifindex)
 	lb_changes_add(&t->host->changes, LB_CHANGE_LINKS, &(struct lb_scope){});
 }
 
-static void guard_bring_back(struct lb_graft_table *t, struct lb_link *link)
+static void guard_on_removed(struct lb_attacher *a, struct lb_link *link, int r)
 {
-	int r = lb_graft_attach_again(t, link->ifindex);
+	struct lb_graft_table *t = lb_container_of(a, struct lb_graft_table, attacher);
 
-	if (r == -ENODEV)
-		return; /* the interface was removed; a notification of that follows */
 	__atomic_fetch_add(&t->guard.lost, 1, __ATOMIC_RELAXED);
 	guard_doubt(t, link->ifindex);
 	link->ahead = 0;
@@ -52,37 +46,44 @@ static void guard_bring_back(struct lb_graft_table *t, struct lb_link *link)
 	lb_warn("graft: another program removed ours from interface %s, and it cannot be attached "
 		"again: %s; grafted connections over it are reset",
 		link->name, strerror(-r));
-	lb_links_lose(t->host->links, link);
 }
 
-static void guard_check_link(void *arg, struct lb_link *link)
+static void guard_on_position(struct lb_attacher *a, struct lb_link *link, uint32_t ahead)
 {
-	const struct check *check = arg;
-	int ahead;
-
-	if (check->ifindex && check->ifindex != link->ifindex)
-		return;
-	ahead = lb_graft_attach_ahead(check->t, link->ifindex);
-	if (ahead == -ENOENT)
-		guard_bring_back(check->t, link);
-	if (ahead < 0)
-		return;
-	if (link->ahead && (uint32_t)ahead >= link->ahead) {
+	if (link->ahead && ahead >= link->ahead) {
 		lb_warn("graft: a new program or filter runs before ours at interface %s: if it "
 			"keeps packets to itself, grafted connections over it end, and new ones "
 			"are not grafted",
 			link->name);
-		guard_doubt(check->t, link->ifindex);
+		guard_doubt(lb_container_of(a, struct lb_graft_table, attacher), link->ifindex);
 	}
-	link->ahead = (uint32_t)ahead + 1;
+	link->ahead = ahead + 1;
 }
 
-void lb_graft_guard_check(void *table, uint32_t ifindex)
+int lb_graft_guard_open(struct lb_graft_table *t, struct lb_host_watch *watch)
 {
-	struct check check = {table, ifindex};
+	struct lb_attacher *a = &t->attacher;
 
-	if (!check.t->released)
-		lb_links_each(check.t->host->links, guard_check_link, &check);
+	*a = (struct lb_attacher){&t->load.object, &t->pin, .on_removed = guard_on_removed,
+				  .on_position = guard_on_position};
+	return lb_attacher_open(a, LB_ATTACH_GRAFT, t->pin.name) ?: lb_attacher_watch(a, watch);
+}
+
+int lb_graft_table_attach(struct lb_graft_table *t, char *const *interfaces, size_t count)
+{
+	int r = lb_links_attach(t->attacher.links, interfaces, count);
+
+	lb_offloads_log(t->host->offloads, t->attacher.links);
+	lb_attacher_check(&t->attacher);
+	return r;
+}
+
+struct lb_changes lb_graft_table_follow(struct lb_graft_table *t)
+{
+	if (!t->released)
+		lb_attacher_check(&t->attacher);
+	lb_graft_foreign_check(t, lb_clock_ms());
+	return lb_host_follow(t->host);
 }
 
 bool lb_graft_table_doubts(const struct lb_graft_table *t, const struct lb_graft *g)

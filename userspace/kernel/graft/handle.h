@@ -11,7 +11,7 @@
 #include <net/if.h>
 
 #include "host/host.h"
-#include "kernel/graft/guard.h"
+#include "kernel/attach.h"
 #include "kernel/graft/load.h"
 #include "kernel/graft/pin.h"
 #include "kernel/graft/table.h"
@@ -30,6 +30,12 @@ struct lb_graft_foreign {
 	uint64_t since_ms;  /* when <forwarded> last changed */
 };
 
+struct lb_graft_guard {
+	_Atomic uint32_t doubted; /* interface whose grafts may have missed packets; 0: several */
+	_Atomic uint64_t doubted_until_ms;
+	uint64_t lost; /* times that others have detached the program; atomic */
+};
+
 struct lb_graft_table {
 	struct lb_graft_load load;
 	struct lb_graft_pin pin;
@@ -45,9 +51,7 @@ struct lb_graft_table {
 	void *arg;
 
 	/* Only for the thread that calls lb_graft_table_follow(). */
-	uint32_t handle; /* of our TC filters */
-	bool no_tcx;     /* never use tcx, only TC filters: for tests */
-	struct lb_graft_tcx *tcx;
+	struct lb_attacher attacher;
 	struct lb_host *host; /* any thread may ask it for routes */
 	struct lb_graft_guard guard;
 	bool released; /* lb_graft_table_release() */
@@ -61,25 +65,10 @@ struct lb_graft_table {
 /* Adds the chunks that other daemons have pinned in <dir_fd>. 0 or -errno. */
 int lb_graft_entries_adopt(struct lb_graft_table *t, int dir_fd);
 
-/* --- attach.c --------------------------------------------------------------------------------- */
+/* --- guard.c ---------------------------------------------------------------------------------- */
 
-/* 0 or -errno; lb_graft_attach_close() follows in either case. */
-int lb_graft_attach_open(struct lb_graft_table *t, struct lb_host_watch *watch);
-/* Attaches the program to <ifindex> again, where it was detached. 0 or -errno. */
-int lb_graft_attach_again(struct lb_graft_table *t, uint32_t ifindex);
-/*
- * How many programs or filters of others see packets of <ifindex> before ours. -ENOENT: ours is not
- * there; -errno: unknown.
- */
-int lb_graft_attach_ahead(struct lb_graft_table *t, uint32_t ifindex);
-/* Detaches the program from every interface, unless <keep>. */
-void lb_graft_attach_close(struct lb_graft_table *t, bool keep);
-/*
- * Removes every filter whose handle, under <mask>, is <handle>. Calls <removed> (may be NULL) for
- * each. 0 or the first -errno.
- */
-int lb_graft_attach_sweep(uint32_t handle, uint32_t mask,
-			  void (*removed)(const char *ifname, uint32_t handle));
+/* Opens t->attacher. 0 or -errno; lb_attacher_close() follows in either case. */
+int lb_graft_guard_open(struct lb_graft_table *t, struct lb_host_watch *watch);
 
 /* --- foreign.c -------------------------------------------------------------------------------- */
 

@@ -24,7 +24,6 @@
 #include "kernel/graft/handle.h"
 #include "kernel/map_types.h"
 #include "kernel/note.h"
-#include "kernel/tcx.h"
 
 /* The value in the map lb_graft_home. */
 struct home {
@@ -129,21 +128,18 @@ static bool home_read_home(int dir_fd, struct home *ret)
 	       !bpf_map_lookup_elem(fd, &zero, ret) && ret->grafts_id == lb_map_info(grafts).id;
 }
 
+static bool home_is_other(void *except, const struct lb_netlink_filter *f)
+{
+	return f->handle != *(const uint32_t *)except;
+}
+
 /* <except> is a handle that does not count, or 0. */
 static bool home_has_filters(const char *instance, uint32_t except)
 {
-	LB_AUTO_FREE struct lb_netlink_iface *all = calloc(LB_LINKS_MAX, sizeof(*all));
-	int seen = all ? lb_netlink_ifaces(all, LB_LINKS_MAX) : 0;
-	struct lb_tc_search s = {LB_GRAFT_PROGRAM, LB_GRAFT_PRIORITY, lb_links_handle(instance, 0),
-				 .mask = LB_LINKS_HANDLE_MASK};
+	const struct lb_attach_filters filters = {
+		lb_links_handle(instance, 0), ~LB_LINKS_HANDLE_MASK, home_is_other, .arg = &except};
 
-	for (int i = 0; i < seen; i++) {
-		(void)lb_tc_search(all[i].ifindex, &s);
-		for (size_t f = 0; f < s.count; f++)
-			if (s.found[f] != except)
-				return true;
-	}
-	return false;
+	return lb_attach_exists(LB_ATTACH_GRAFT, filters);
 }
 
 bool lb_graft_home_has_filters(const char *instance)

@@ -47,12 +47,6 @@ static inline bool lb_graft_map_may_lack(unsigned int which)
 	return which >= LB_GRAFT_MAP_HOPS && which < LB_GRAFT_MAP_META;
 }
 #define LB_GRAFT_PROGRAM "tc_graft"
-/*
- * The priority of our TC filters. Filters with a lower number run first. So filters of the
- * administrator run before ours, whether he has chosen their priority or tc has (49152 and below).
- * The value must not change: a later version finds our filters by it and by lb_links_handle().
- */
-#define LB_GRAFT_PRIORITY 0xf000u
 
 struct lb_graft_load {
 	struct lb_object object; /* owns every descriptor below */

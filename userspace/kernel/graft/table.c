@@ -17,12 +17,14 @@
 
 #include "base/cleanup.h"
 #include "base/log.h"
+#include "host/conntrack.h"
 #include "kernel/graft/handle.h"
 #include "kernel/graft/home.h"
 #include "kernel/graft/leftover.h"
 #include "kernel/note.h"
 #include "kernel/object.h"
 #include "kernel/probe.h"
+#include "kernel/tcx.h"
 
 /* --- open and close --------------------------------------------------------------------------- */
 
@@ -110,6 +112,17 @@ static int table_nothing_to_adopt(const struct lb_graft_found *found,
 	return LB_REFUSE(report, LB_WHY_CONFIGURED, -ENOENT);
 }
 
+static int table_open_host(struct lb_graft_table *t, struct lb_host_watch *watch)
+{
+	const struct lb_host_opts opts = {.watch = watch,
+					  .links = t->attacher.links,
+					  .gateways = t->load.hops,
+					  .joined = t->load.joined};
+
+	lb_conntrack_open();
+	return lb_host_open(&t->host, &opts);
+}
+
 /* The pins are made last: after that nothing can fail any more. */
 static int table_bring_up(struct lb_graft_table *t, const struct lb_graft_table_opts *opts,
 			  const struct lb_graft_found *found, struct lb_graft_table_report *report)
@@ -121,9 +134,9 @@ static int table_bring_up(struct lb_graft_table *t, const struct lb_graft_table_
 	r = table_step_load(t, opts->entries, found, report);
 	if (r)
 		return r;
-	r = lb_graft_attach_open(t, opts->watch);
+	r = lb_graft_guard_open(t, opts->watch) ?: table_open_host(t, opts->watch);
 	if (t->pin.closed)
-		t->handle = lb_links_handle(t->pin.name, LB_GRAFT_ABI_UNPINNED);
+		t->attacher.handle = lb_links_handle(t->pin.name, LB_GRAFT_ABI_UNPINNED);
 	if (r)
 		return LB_REFUSE(report, LB_WHY_LOAD, r);
 	r = table_step_pin(t, found, report);
@@ -154,6 +167,9 @@ static int table_check_lost(const struct lb_graft_table *t, const struct lb_graf
 			    const struct lb_graft_found *found,
 			    struct lb_graft_table_report *report)
 {
+	const struct lb_attach_filters unpinned = {
+		.handle = lb_links_handle(t->pin.name, LB_GRAFT_ABI_UNPINNED)};
+
 	if (found->adoptable || found->foreign_abi || !lb_graft_home_has_filters(t->pin.name))
 		return 0;
 	if (opts->beside) {
@@ -169,8 +185,7 @@ static int table_check_lost(const struct lb_graft_table *t, const struct lb_graf
 		t->pin.name);
 	/* Our filters replace only those with the same handle. */
 	if (!t->pin.closed && t->name_fd >= 0)
-		(void)lb_graft_attach_sweep(lb_links_handle(t->pin.name, LB_GRAFT_ABI_UNPINNED),
-					    ~0u, NULL);
+		(void)lb_attach_sweep(LB_ATTACH_GRAFT, unpinned);
 	return 0;
 }
 
@@ -316,6 +331,7 @@ int lb_graft_table_name_fd(const struct lb_graft_table *t)
 
 void lb_graft_table_leave(struct lb_graft_table *t)
 {
+	t->attacher.reader.subjects = 0;
 	lb_graft_pin_close(&t->pin);
 	lb_cleanup_close(&t->name_fd);
 	t->name_fd = -1;
@@ -333,7 +349,8 @@ void lb_graft_table_close(struct lb_graft_table *t, bool keep)
 	lb_graft_foreign_close(t, keep);
 	if (!keep)
 		lb_graft_pin_remove(&t->pin);
-	lb_graft_attach_close(t, keep);
+	lb_host_close(&t->host);
+	lb_attacher_close(&t->attacher, keep);
 	lb_graft_table_leave(t);
 	lb_cleanup_close(&t->use_fd);
 	lb_records_close(&t->records);
@@ -353,7 +370,7 @@ int lb_graft_table_reclaim(struct lb_graft_table *t)
 	t->released = false;
 	if (!r)
 		r = lb_graft_entries_adopt(t, t->pin.dir_fd);
-	return r ? r : lb_links_attach_again(t->host->links);
+	return r ? r : lb_links_attach_again(t->attacher.links);
 }
 
 /* --- the tables ------------------------------------------------------------------------------- */
@@ -474,4 +491,25 @@ void lb_graft_table_note_xdp(struct lb_graft_table *t, uint64_t now_ms)
 uint64_t lb_graft_table_xdp_ms(const struct lb_graft_table *t)
 {
 	return __atomic_load_n(&t->xdp_ms, __ATOMIC_RELAXED);
+}
+
+uint32_t lb_graft_table_program_id(const struct lb_graft_table *t)
+{
+	return lb_tcx_program_id(t->load.prog_fd);
+}
+
+struct lb_host *lb_graft_table_host(const struct lb_graft_table *t)
+{
+	return t->host;
+}
+
+const char *lb_graft_table_attached(struct lb_graft_table *t, char *buf, size_t size)
+{
+	return lb_links_attached(t->host->links, buf, size);
+}
+
+int lb_graft_table_route(struct lb_graft_table *t, const struct lb_tuple *tuple,
+			 struct lb_route *ret)
+{
+	return lb_host_route(t->host, tuple, ret);
 }

@@ -140,7 +140,7 @@ bool lb_graft_tcx_has(struct lb_graft_tcx *x, uint32_t ifindex)
 	return graft_tcx_find_any(x, ifindex);
 }
 
-int lb_graft_tcx_attach(struct lb_graft_tcx *x, uint32_t ifindex, int prog_fd, bool *lasting)
+int lb_graft_tcx_attach(struct lb_graft_tcx *x, uint32_t ifindex, int prog_fd)
 {
 	struct held *h = graft_tcx_find_any(x, ifindex);
 	int r = -ENOSPC;
@@ -157,8 +157,14 @@ int lb_graft_tcx_attach(struct lb_graft_tcx *x, uint32_t ifindex, int prog_fd, b
 	}
 	if (!h->pinned && x->pin->pinned)
 		h->pinned = graft_tcx_put_pin(x, ifindex, h->fd);
-	*lasting = !x->pin->pinned || (h->pinned && !x->pin->vanish);
 	return 0;
+}
+
+bool lb_graft_tcx_lasts(struct lb_graft_tcx *x, uint32_t ifindex)
+{
+	const struct held *h = graft_tcx_find(x, ifindex);
+
+	return !x->pin->pinned || (h && h->pinned && !x->pin->vanish);
 }
 
 void lb_graft_tcx_detach(struct lb_graft_tcx *x, uint32_t ifindex)

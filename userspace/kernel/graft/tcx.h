@@ -30,12 +30,14 @@ bool lb_graft_tcx_has(struct lb_graft_tcx *x, uint32_t ifindex);
 /*
  * Puts program <prog_fd> into the link at <ifindex>, or makes a link when there is none. 0;
  * -EOPNOTSUPP: this kernel has no tcx; -errno.
- *
- * When *lasting becomes false, the link ends with the daemon although the tables stay. That is so
- * when the pins' file system ends with the daemon, or when the pin cannot be made. The next call
- * then tries again.
  */
-int lb_graft_tcx_attach(struct lb_graft_tcx *x, uint32_t ifindex, int prog_fd, bool *lasting);
+int lb_graft_tcx_attach(struct lb_graft_tcx *x, uint32_t ifindex, int prog_fd);
+/*
+ * False: the link ends with the daemon although the tables stay. That is so when the pins' file
+ * system ends with the daemon, or when the pin cannot be made. The next lb_graft_tcx_attach() then
+ * tries again.
+ */
+bool lb_graft_tcx_lasts(struct lb_graft_tcx *x, uint32_t ifindex);
 void lb_graft_tcx_detach(struct lb_graft_tcx *x, uint32_t ifindex);
 /* Closes the links whose interfaces were removed, and removes their pins. */
 void lb_graft_tcx_forget_gone(struct lb_graft_tcx *x);

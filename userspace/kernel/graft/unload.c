@@ -33,7 +33,7 @@ static int __attribute__((format(printf, 2, 3))) unload_complain(int err, const 
 static void unload_print_filter(const char *ifname, uint32_t handle)
 {
 	printf("removed filter " LB_GRAFT_PROGRAM " (priority %u, handle 0x%x) from %s\n",
-	       LB_GRAFT_PRIORITY, handle, ifname);
+	       lb_attach_rows[LB_ATTACH_GRAFT].priority, handle, ifname);
 }
 
 static void unload_print_link(const char *ifname)
@@ -43,8 +43,10 @@ static void unload_print_link(const char *ifname)
 
 static int unload_remove_filters(const struct lb_graft_pin *pin)
 {
-	int r = lb_graft_attach_sweep(lb_links_handle(pin->name, 0), LB_LINKS_HANDLE_MASK,
-				      unload_print_filter);
+	const struct lb_attach_filters filters = {lb_links_handle(pin->name, 0),
+						  ~LB_LINKS_HANDLE_MASK,
+						  .removed = unload_print_filter};
+	int r = lb_attach_sweep(LB_ATTACH_GRAFT, filters);
 
 	if (!r)
 		r = lb_graft_tcx_sweep(pin, 0, unload_print_link);

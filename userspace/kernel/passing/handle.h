@@ -3,7 +3,7 @@
 #ifndef LB_KERNEL_PASSING_HANDLE_H
 #define LB_KERNEL_PASSING_HANDLE_H
 
-#include "host/links.h"
+#include "kernel/attach.h"
 #include "kernel/object.h"
 #include "kernel/passing/program.h"
 #include "kernel/pin.h"
@@ -15,14 +15,9 @@ struct lb_passing_program {
 	struct lb_object again;
 	struct lb_passing_memory memory;
 	uint32_t filter_bits;
-	int filter_fd, send_fd; /* of the programs; they belong to these objects */
-	uint64_t withdrawn_ms;  /* 0: the program answers probes */
-	struct lb_host_reader reader;
-	struct lb_links *links;
-	bool doubted; /* filters have changed, and ours may be among them */
+	int send_fd;           /* of tc_passing_send; it belongs to <object> */
+	uint64_t withdrawn_ms; /* 0: the program answers probes */
+	struct lb_attacher attacher;
 };
-
-/* Removes the filters of the instance with the pins <name>. 0 or -errno. */
-int lb_passing_filters_remove(const char *name, bool tell);
 
 #endif

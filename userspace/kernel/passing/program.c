@@ -9,6 +9,7 @@
 #include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include <bpf/bpf.h>
 
@@ -143,7 +144,7 @@ static int passing_load(struct lb_passing_program *p, const struct lb_passing_pr
 	if (err)
 		return err;
 	p->memory.filter_meta->bits = p->filter_bits;
-	p->filter_fd = lb_object_fd(&p->object, LB_PASSING_PROGRAM);
+	p->attacher.object = &p->object;
 	p->send_fd = lb_object_fd(&p->object, "tc_passing_send");
 	return 0;
 }
@@ -186,8 +187,44 @@ int lb_passing_program_add_udp(struct lb_passing_program *p,
 		return err;
 	}
 	p->memory.filter_meta->bits = p->filter_bits;
-	p->filter_fd = lb_object_fd(&p->again, LB_PASSING_PROGRAM);
+	p->attacher.object = &p->again;
 	return 0;
+}
+
+/* --- interfaces ------------------------------------------------------------------------------- */
+
+int lb_passing_program_attach(struct lb_passing_program *p, char *const *interfaces, size_t count,
+			      struct lb_host_watch *watch, char *detail, size_t size)
+{
+	int err = lb_attacher_open(&p->attacher, LB_ATTACH_PASSING, p->name);
+
+	err = err ?: lb_attacher_watch(&p->attacher, watch);
+	err = err ?: lb_links_attach(p->attacher.links, interfaces, count);
+	/* At boot the interfaces may still be to come. */
+	if (!err || err == -ENODEV)
+		return 0;
+	(void)snprintf(detail, size, LB_PASSING_PROGRAM " cannot be attached: %s", strerror(-err));
+	return err;
+}
+
+bool lb_passing_program_follow(struct lb_passing_program *p)
+{
+	return lb_attacher_follow(&p->attacher);
+}
+
+void lb_passing_program_reclaim(struct lb_passing_program *p)
+{
+	(void)lb_links_attach_again(p->attacher.links);
+}
+
+bool lb_passing_program_is_at(const struct lb_passing_program *p, uint32_t ifindex)
+{
+	return lb_links_is_attached(p->attacher.links, ifindex);
+}
+
+const char *lb_passing_program_attached(const struct lb_passing_program *p, char *buf, size_t size)
+{
+	return lb_links_attached(p->attacher.links, buf, size);
 }
 
 /* --- in service ------------------------------------------------------------------------------- */
@@ -229,11 +266,18 @@ static void passing_print_pin(const char *dir, const char *pin)
 	printf("removed pin %s/%s\n", dir, pin);
 }
 
+static void passing_print_filter(const char *ifname, uint32_t handle)
+{
+	printf("removed filter " LB_PASSING_PROGRAM " (handle 0x%x) from %s\n", handle, ifname);
+}
+
 static int passing_remove(const char *name, bool tell)
 {
+	const struct lb_attach_filters filters = {lb_attach_handle(LB_ATTACH_PASSING, name),
+						  .removed = tell ? passing_print_filter : NULL};
 	char note[192];
 
-	return lb_passing_filters_remove(name, tell)
+	return lb_attach_sweep(LB_ATTACH_PASSING, filters)
 		       ?: lb_pin_remove(LB_PIN_ROOT, name, passing_pins, PINS,
 					tell ? passing_print_pin : NULL, note, sizeof(note));
 }
@@ -255,8 +299,7 @@ void lb_passing_program_close(struct lb_passing_program **pp, bool keep)
 		passing_wait_for_peers(p->memory.state, p->withdrawn_ms);
 		(void)passing_remove(p->name, false);
 	}
-	lb_links_close(&p->links, true);
-	lb_host_watch_remove(&p->reader);
+	lb_attacher_close(&p->attacher, true);
 	lb_object_close(&p->again);
 	lb_object_close(&p->object);
 	free(p);

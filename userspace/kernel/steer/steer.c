@@ -6,7 +6,6 @@
 #include "kernel/steer/steer.h"
 
 #include <errno.h>
-#include <net/if_arp.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -20,12 +19,11 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
-#include "host/links.h"
+#include "kernel/attach.h"
 #include "kernel/libbpf_log.h"
 #include "kernel/object.h"
 #include "kernel/pin.h"
 #include "kernel/probe.h"
-#include "kernel/steer/filters.h"
 #include "kernel/steer/users.h"
 #include "tc_steer.skel.h"
 
@@ -46,20 +44,12 @@ static const struct lb_pin_object steer_pins[PINS] = {
 
 struct lb_steer {
 	char name[LB_PIN_NAME_MAX];
-	uint32_t handle; /* of the filters */
-	int user_fd;     /* lb_steer_users_join() */
+	int user_fd; /* lb_steer_users_join() */
 	struct lb_object object;
 	struct tc_steer *skel;
 	struct lb_steer_state *state; /* shared with the programs */
-	struct lb_host_reader reader;
-	struct lb_links *links;
-	bool doubted; /* filters have changed, and ours may be among them */
+	struct lb_attacher attacher;
 };
-
-static uint32_t steer_handle(const char *name)
-{
-	return lb_links_handle(name, 1);
-}
 
 /* --- programs and maps ------------------------------------------------------------------------ */
 
@@ -113,110 +103,33 @@ static void steer_add_ports(struct lb_steer_state *state, uint16_t min, uint16_t
 
 /* --- interfaces ------------------------------------------------------------------------------- */
 
-/* Whether TC sees the packets of <i> from their IP header on. Not so at GRE, for example. */
-static bool steer_is_bare_ip(const struct lb_netlink_iface *i)
-{
-	return i->type == ARPHRD_NONE || i->type == ARPHRD_RAWIP || i->type == ARPHRD_PPP ||
-	       i->type == ARPHRD_TUNNEL || i->type == ARPHRD_TUNNEL6 || i->type == ARPHRD_SIT;
-}
-
-static int steer_attach_pair(const struct lb_steer *s, uint32_t ifindex,
-			     const struct bpf_program *in, const struct bpf_program *out)
-{
-	const int fds[LB_STEER_DIRECTIONS] = {bpf_program__fd(in), bpf_program__fd(out)};
-
-	return lb_steer_filters_attach(ifindex, s->handle, fds);
-}
-
-static int steer_attach_one(void *arg, const struct lb_netlink_iface *i, bool wanted, bool *fresh)
-{
-	const struct lb_steer *s = arg;
-	const __typeof__(s->skel->progs) *p = &s->skel->progs;
-
-	*fresh = !lb_steer_filters_count(i->ifindex, s->handle);
-	if (i->loopback)
-		return steer_attach_pair(s, i->ifindex, p->tc_steer_lo_in, p->tc_steer_lo_out);
-	if (!wanted && *fresh)
-		return LB_LINKS_NOT_THERE;
-	if (i->framed)
-		return steer_attach_pair(s, i->ifindex, p->tc_steer_in, p->tc_steer_out);
-	if (steer_is_bare_ip(i))
-		return steer_attach_pair(s, i->ifindex, p->tc_steer_ip_in, p->tc_steer_ip_out);
-	return -EPROTONOSUPPORT;
-}
-
-static const char *steer_explain(int err)
-{
-	return err == -EPROTONOSUPPORT
-		       ? "its packets begin with neither an Ethernet nor an IP header, so backends "
-			 "behind it need another `source`"
-		       : strerror(-err);
-}
-
-static void steer_on_change(void *arg, const struct lb_change *c)
-{
-	struct lb_steer *s = arg;
-
-	s->doubted |= c->subject == LB_CHANGE_TC;
-	lb_links_note(s->links, c);
-}
-
 static int steer_attach(struct lb_steer *s, const struct lb_steer_opts *opts)
 {
-	const struct lb_links_opts links = {
-		.what = WHAT,
-		.routed = true,
-		.early = true,
-		.unframed = true,
-		.arg = s,
-		.attach = steer_attach_one,
-		.explain = steer_explain,
-	};
-	int r = lb_links_open(&s->links, &links);
+	int r = lb_attacher_open(&s->attacher, LB_ATTACH_STEERING, s->name);
 
 	if (!r)
-		r = lb_links_attach(s->links, opts->interfaces, opts->interfaces_count);
+		r = lb_links_attach(s->attacher.links, opts->interfaces, opts->interfaces_count);
 	/* Every packet goes by lo. */
-	return r || lb_links_is_attached(s->links, LOOPBACK) ? r : -ENODEV;
-}
-
-static void steer_check_link(void *arg, struct lb_link *link)
-{
-	struct lb_steer *s = arg;
-
-	if (lb_steer_filters_count(link->ifindex, s->handle) == LB_STEER_DIRECTIONS)
-		return;
-	lb_links_lose(s->links, link);
-	lb_links_note(s->links, &(struct lb_change){.subject = LB_CHANGE_LINKS});
+	return r || lb_links_is_attached(s->attacher.links, LOOPBACK) ? r : -ENODEV;
 }
 
 void lb_steer_follow(struct lb_steer *s)
 {
-	if (!s)
-		return;
-	if (s->doubted)
-		lb_links_each(s->links, steer_check_link, s);
-	s->doubted = false;
-	(void)lb_links_follow(s->links);
+	if (s)
+		(void)lb_attacher_follow(&s->attacher);
 }
 
 int lb_steer_watch(struct lb_steer *s, struct lb_host_watch *watch, char *detail, size_t size)
 {
-	int r;
+	int r = lb_attacher_watch(&s->attacher, watch);
 
-	s->reader =
-		(struct lb_host_reader){watch, LB_CHANGE_LINKS | LB_CHANGE_ROUTES | LB_CHANGE_TC,
-					steer_on_change, .arg = s};
-	r = lb_host_watch_add(&s->reader);
 	if (r) {
-		lb_host_watch_remove(&s->reader);
-		s->reader.watch = NULL;
 		(void)snprintf(detail, size, "tc_steer cannot be attached: %s", strerror(-r));
 		return r;
 	}
 	/* Filters and interfaces may have changed since the programs were attached. */
-	s->doubted = true;
-	lb_links_note(s->links, &(struct lb_change){.subject = LB_CHANGE_LINKS});
+	lb_links_note(s->attacher.links, &(struct lb_change){.subject = LB_CHANGE_TC});
+	lb_links_note(s->attacher.links, &(struct lb_change){.subject = LB_CHANGE_LINKS});
 	lb_steer_follow(s);
 	return 0;
 }
@@ -224,12 +137,12 @@ int lb_steer_watch(struct lb_steer *s, struct lb_host_watch *watch, char *detail
 void lb_steer_reclaim(struct lb_steer *s)
 {
 	if (s)
-		(void)lb_links_attach_again(s->links);
+		(void)lb_links_attach_again(s->attacher.links);
 }
 
 bool lb_steer_covers(const struct lb_steer *s, uint32_t ifindex)
 {
-	return lb_links_is_attached(s->links, ifindex);
+	return lb_links_is_attached(s->attacher.links, ifindex);
 }
 
 bool lb_steer_saw_syn(const struct lb_steer *s, const struct lb_addr *own,
@@ -247,7 +160,7 @@ bool lb_steer_saw_syn(const struct lb_steer *s, const struct lb_addr *own,
 
 const char *lb_steer_attached(const struct lb_steer *s, char *buf, size_t size)
 {
-	return lb_links_attached(s->links, buf, size);
+	return lb_links_attached(s->attacher.links, buf, size);
 }
 
 /* --- UDP flows -------------------------------------------------------------------------------- */
@@ -348,19 +261,9 @@ void lb_steer_sweep_udp(const struct lb_steer *s, lb_steer_shown_fn shown, void 
 
 /* --- removal ---------------------------------------------------------------------------------- */
 
-struct sweep {
-	uint32_t handle;
-	bool tell;
-};
-
-static int steer_sweep_one(void *arg, const struct lb_netlink_iface *i)
+static void steer_print_filters(const char *ifname, uint32_t handle)
 {
-	const struct sweep *sweep = arg;
-	int r = lb_steer_filters_detach(i->ifindex, sweep->handle);
-
-	if (r > 0 && sweep->tell)
-		printf("removed filters tc_steer (handle 0x%x) from %s\n", sweep->handle, i->name);
-	return MIN(r, 0);
+	printf("removed filters tc_steer (handle 0x%x) from %s\n", handle, ifname);
 }
 
 static void steer_print_pin(const char *dir, const char *pin)
@@ -370,8 +273,9 @@ static void steer_print_pin(const char *dir, const char *pin)
 
 static int steer_remove(const char *name, bool tell)
 {
-	struct sweep sweep = {steer_handle(name), tell};
-	int r = lb_links_sweep(steer_sweep_one, &sweep);
+	const struct lb_attach_filters filters = {lb_attach_handle(LB_ATTACH_STEERING, name),
+						  .removed = tell ? steer_print_filters : NULL};
+	int r = lb_attach_sweep(LB_ATTACH_STEERING, filters);
 	char note[192];
 
 	return r ? r
@@ -409,7 +313,7 @@ bool lb_steer_is_there(const char *instance)
 	char name[LB_PIN_NAME_MAX];
 
 	lb_libbpf_log_start();
-	return !lb_pin_name(instance, name) && lb_steer_filters_count(LOOPBACK, steer_handle(name));
+	return !lb_pin_name(instance, name) && lb_attach_is_at(LB_ATTACH_STEERING, name, LOOPBACK);
 }
 
 static int steer_bring_up(struct lb_steer *s, const struct lb_steer_opts *opts, char *detail,
@@ -419,7 +323,7 @@ static int steer_bring_up(struct lb_steer *s, const struct lb_steer_opts *opts, 
 
 	if (r)
 		return r;
-	s->handle = steer_handle(s->name);
+	s->attacher.object = &s->object;
 	s->user_fd = lb_steer_users_join(s->name);
 	if (s->user_fd < 0)
 		return s->user_fd;
@@ -468,8 +372,7 @@ void lb_steer_close(struct lb_steer **steer)
 	/* A new daemon may have come meanwhile. */
 	if (joined && !lb_steer_users_exist(s->name))
 		(void)steer_remove(s->name, false);
-	lb_links_close(&s->links, true);
-	lb_host_watch_remove(&s->reader);
+	lb_attacher_close(&s->attacher, true);
 	lb_object_close(&s->object);
 	free(s);
 }
