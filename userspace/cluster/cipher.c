@@ -15,6 +15,7 @@
 #include <openssl/evp.h>
 #include <openssl/rand.h>
 
+#include "base/bytes.h"
 #include "base/cleanup.h"
 #include "base/hash.h"
 
@@ -65,29 +66,14 @@ struct lb_cipher {
 	uint64_t counts[LB_CIPHER_VERDICTS];
 };
 
-static void cipher_put(uint8_t *at, uint64_t v, unsigned int n)
-{
-	for (unsigned int i = 0; i < n; i++)
-		at[i] = (uint8_t)(v >> 8 * (n - 1 - i));
-}
-
-static uint64_t cipher_get(const uint8_t *at, unsigned int n)
-{
-	uint64_t v = 0;
-
-	for (unsigned int i = 0; i < n; i++)
-		v = v << 8 | at[i];
-	return v;
-}
-
 static void cipher_write_head(uint8_t *at, const struct head *h)
 {
 	at[0] = MAGIC;
 	at[1] = FORMAT;
 	memcpy(at + 2, h->key_id, sizeof(h->key_id));
 	memcpy(at + 6, h->session, sizeof(h->session));
-	cipher_put(at + 18, h->counter, 8);
-	cipher_put(at + 26, h->time_ms, 6);
+	lb_be_put(at + 18, h->counter, 8);
+	lb_be_put(at + 26, h->time_ms, 6);
 }
 
 static bool cipher_read_head(const uint8_t *at, size_t len, struct head *h)
@@ -97,8 +83,8 @@ static bool cipher_read_head(const uint8_t *at, size_t len, struct head *h)
 		return false;
 	memcpy(h->key_id, at + 2, sizeof(h->key_id));
 	memcpy(h->session, at + 6, sizeof(h->session));
-	h->counter = cipher_get(at + 18, 8);
-	h->time_ms = cipher_get(at + 26, 6);
+	h->counter = lb_be_get(at + 18, 8);
+	h->time_ms = lb_be_get(at + 26, 6);
 	return h->counter && h->counter <= COUNTER_MAX;
 }
 
@@ -144,7 +130,7 @@ static bool cipher_derive(struct lb_cipher *s, const struct lb_cipher_key *key,
 static void cipher_nonce_of(uint64_t counter, uint8_t nonce[NONCE_BYTES])
 {
 	memset(nonce, 0, NONCE_BYTES);
-	cipher_put(nonce + 4, counter, 8);
+	lb_be_put(nonce + 4, counter, 8);
 }
 
 /* <out> already begins with the head of the datagram. */

@@ -12,6 +12,7 @@
 #include <string.h>
 
 #include "base/array.h"
+#include "base/bytes.h"
 #include "base/cleanup.h"
 #include "base/hash.h"
 
@@ -301,23 +302,6 @@ bool lb_peer_health_vouch(struct lb_peer_health *o, uint64_t subject, bool up, u
 
 /* --- messages --------------------------------------------------------------------------------- */
 
-static void peer_health_put(uint8_t *at, uint64_t v, unsigned int bytes)
-{
-	while (bytes--) {
-		at[bytes] = (uint8_t)v;
-		v >>= 8;
-	}
-}
-
-static uint64_t peer_health_get(const uint8_t *at, unsigned int bytes)
-{
-	uint64_t v = 0;
-
-	while (bytes--)
-		v = v << 8 | *at++;
-	return v;
-}
-
 /*
  * Returns where a result of <node> is stored: in place of its previous one, or of one from a node
  * that is no longer a checker. NULL: there is no room.
@@ -343,8 +327,8 @@ static struct rumour *peer_health_slot_of(struct lb_peer_health *o, struct subje
 static bool peer_health_hear(struct lb_peer_health *o, uint64_t node, const uint8_t *entry,
 			     uint64_t now_ms)
 {
-	struct subject *s = peer_health_find(o, peer_health_get(entry, 8));
-	uint64_t age = peer_health_get(&entry[9], 2) * AGE_MS;
+	struct subject *s = peer_health_find(o, lb_be_get(entry, 8));
+	uint64_t age = lb_be_get(&entry[9], 2) * AGE_MS;
 	struct rumour *r, fresh = {.node = node, .good = entry[8] & 1, .digest = entry[8] >> 1};
 	bool new;
 
@@ -398,9 +382,9 @@ static size_t peer_health_collect(struct lb_peer_health *o, uint64_t now_ms, uin
 		s->untold = false;
 		if (!peer_health_is_checker(o, s->id, o->self))
 			continue;
-		peer_health_put(&bytes[len], s->id, 8);
+		lb_be_put(&bytes[len], s->id, 8);
 		bytes[len + 8] = (uint8_t)(s->digest << 1 | s->good);
-		peer_health_put(&bytes[len + 9], age < UINT16_MAX ? age : UINT16_MAX, 2);
+		lb_be_put(&bytes[len + 9], age < UINT16_MAX ? age : UINT16_MAX, 2);
 		len += LB_PEER_HEALTH_BYTES;
 	}
 	o->next = o->count ? (o->next + i) % o->count : 0;

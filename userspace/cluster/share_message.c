@@ -10,6 +10,7 @@
  * A message that is older than the last one never prolongs a loan.
  */
 
+#include "base/bytes.h"
 #include "cluster/share_state.h"
 
 #define HEAD_BYTES  32u
@@ -27,23 +28,6 @@ struct entry {
 	uint64_t weight;
 	uint64_t lent;
 };
-
-static void share_put(uint8_t **at, uint64_t v, unsigned int n)
-{
-	for (unsigned int i = 0; i < n; i++)
-		(*at)[i] = (uint8_t)(v >> 8 * (n - 1 - i));
-	*at += n;
-}
-
-static uint64_t share_get(const uint8_t **at, unsigned int n)
-{
-	uint64_t v = 0;
-
-	for (unsigned int i = 0; i < n; i++)
-		v = v << 8 | (*at)[i];
-	*at += n;
-	return v;
-}
 
 /* --- out -------------------------------------------------------------------------------------- */
 
@@ -95,24 +79,25 @@ static uint32_t share_choose(struct lb_share *s, uint32_t node, uint32_t max, st
 }
 
 static void share_put_entry(struct key *k, uint32_t node, uint64_t lent, uint64_t now_us,
-			    uint8_t **at)
+			    struct lb_writer *w)
 {
 	struct pair *p = &k->pairs[node];
 	bool answer = k->held && (share_barred(k, node) || lent);
 
-	share_put(at, k->key, 8);
-	share_put(at, (k->held ? FLAG_HELD : 0) | (answer ? FLAG_ANSWER : 0), 1);
-	share_put(at, k->limit.most, 4);
-	share_put(at, share_smaller(share_held_demand(k, node, now_us), RATE_MAX), 6);
-	share_put(at, lent, 6);
-	share_put(at, share_smaller(p->kept, RATE_MAX), 6);
-	share_put(at, share_smaller(k->excess, RATE_MAX), 6);
+	lb_write_number(w, k->key, 8);
+	lb_write_number(w, (k->held ? FLAG_HELD : 0) | (answer ? FLAG_ANSWER : 0), 1);
+	lb_write_number(w, k->limit.most, 4);
+	lb_write_number(w, share_smaller(share_held_demand(k, node, now_us), RATE_MAX), 6);
+	lb_write_number(w, lent, 6);
+	lb_write_number(w, share_smaller(p->kept, RATE_MAX), 6);
+	lb_write_number(w, share_smaller(k->excess, RATE_MAX), 6);
 	p->answer = false;
 }
 
 bool share_send_to(struct lb_share *s, uint32_t node, uint64_t now_us)
 {
-	uint8_t bytes[HEAD_BYTES + ENTRIES_MAX * ENTRY_BYTES], *at = bytes;
+	uint8_t bytes[HEAD_BYTES + ENTRIES_MAX * ENTRY_BYTES];
+	struct lb_writer w = {bytes, sizeof(bytes)};
 	uint32_t max = (uint32_t)((s->params.section_max - HEAD_BYTES) / ENTRY_BYTES), count;
 	const struct node *n = &s->nodes[node];
 	struct entry entries[ENTRIES_MAX] = {};
@@ -121,23 +106,23 @@ bool share_send_to(struct lb_share *s, uint32_t node, uint64_t now_us)
 	if (!count)
 		return false;
 	s->stamp_us = share_larger(now_us, s->stamp_us + 1);
-	share_put(&at, s->params.session, 4);
-	share_put(&at, s->stamp_us, 8);
-	share_put(&at, n->session, 4);
-	share_put(&at, n->stamp_us, 8);
-	share_put(&at, share_loan_us(s) / 1000, 4);
-	share_put(&at, lb_share_size(s), 4);
+	lb_write_number(&w, s->params.session, 4);
+	lb_write_number(&w, s->stamp_us, 8);
+	lb_write_number(&w, n->session, 4);
+	lb_write_number(&w, n->stamp_us, 8);
+	lb_write_number(&w, share_loan_us(s) / 1000, 4);
+	lb_write_number(&w, lb_share_size(s), 4);
 	for (uint32_t i = 0; i < count; i++) {
 		struct key *k = &s->keys[entries[i].key];
 
 		if (k->held)
 			entries[i].lent = share_held_spare(s, k, node, entries[i].lent, now_us);
-		share_put_entry(k, node, entries[i].lent, now_us, &at);
+		share_put_entry(k, node, entries[i].lent, now_us, &w);
 		share_lend(s, k, node, entries[i].lent, s->stamp_us, now_us);
 	}
 	s->counts.sent++;
-	s->counts.sent_bytes += (size_t)(at - bytes);
-	s->params.send(s->params.arg, n->id, bytes, (size_t)(at - bytes));
+	s->counts.sent_bytes += w.len;
+	s->params.send(s->params.arg, n->id, bytes, w.len);
 	return true;
 }
 
@@ -147,26 +132,24 @@ struct message {
 	uint32_t session, heard_session;
 	uint64_t stamp_us, heard_us, loan_us;
 	uint32_t size;
-	const uint8_t *entries;
-	size_t count;
+	struct lb_reader entries;
 };
 
 static bool share_read_message(struct message *m, const uint8_t *bytes, size_t len)
 {
-	const uint8_t *at = bytes;
+	struct lb_reader r = {bytes, len};
 	uint64_t loan_ms;
 
 	if (len < HEAD_BYTES || (len - HEAD_BYTES) % ENTRY_BYTES != 0)
 		return false;
-	m->session = (uint32_t)share_get(&at, 4);
-	m->stamp_us = share_get(&at, 8);
-	m->heard_session = (uint32_t)share_get(&at, 4);
-	m->heard_us = share_get(&at, 8);
-	loan_ms = share_get(&at, 4);
-	m->size = (uint32_t)share_get(&at, 4);
+	m->session = (uint32_t)lb_read_number(&r, 4);
+	m->stamp_us = lb_read_number(&r, 8);
+	m->heard_session = (uint32_t)lb_read_number(&r, 4);
+	m->heard_us = lb_read_number(&r, 8);
+	loan_ms = lb_read_number(&r, 4);
+	m->size = (uint32_t)lb_read_number(&r, 4);
 	m->loan_us = loan_ms * 1000;
-	m->entries = at;
-	m->count = (len - HEAD_BYTES) / ENTRY_BYTES;
+	m->entries = r;
 	return m->stamp_us && m->size && loan_ms <= LOAN_MS_MAX;
 }
 
@@ -184,11 +167,12 @@ static void share_new_life(struct lb_share *s, uint32_t node, uint32_t session, 
 
 /* Returns what lb_share_receive() does, for one key. */
 static bool share_read_entry(struct lb_share *s, uint32_t node, const struct message *m,
-			     const uint8_t **at, uint64_t now_us)
+			     struct lb_reader *r, uint64_t now_us)
 {
-	uint64_t key = share_get(at, 8), flags = share_get(at, 1), limit = share_get(at, 4),
-		 demand = share_get(at, 6);
-	uint64_t lent = share_get(at, 6), kept = share_get(at, 6), excess = share_get(at, 6);
+	uint64_t key = lb_read_number(r, 8), flags = lb_read_number(r, 1);
+	uint64_t limit = lb_read_number(r, 4), demand = lb_read_number(r, 6);
+	uint64_t lent = lb_read_number(r, 6), kept = lb_read_number(r, 6);
+	uint64_t excess = lb_read_number(r, 6);
 	struct key *k = share_find(s, key);
 	bool held = flags & FLAG_HELD;
 	uint64_t barred;
@@ -241,7 +225,6 @@ bool lb_share_receive(struct lb_share *s, uint64_t id, const uint8_t *bytes, siz
 {
 	uint32_t node = share_index_of(s, id);
 	bool lowered = false;
-	const uint8_t *at;
 	struct message m;
 
 	if (!share_read_message(&m, bytes, len)) {
@@ -264,8 +247,7 @@ bool lb_share_receive(struct lb_share *s, uint64_t id, const uint8_t *bytes, siz
 		s->nodes[node].heard_us = share_larger(s->nodes[node].heard_us, m.heard_us);
 		share_heard(s, node, m.heard_us, now_us);
 	}
-	at = m.entries;
-	for (size_t i = 0; i < m.count; i++)
-		lowered |= share_read_entry(s, node, &m, &at, now_us);
+	while (lb_reader_has_more(&m.entries))
+		lowered |= share_read_entry(s, node, &m, &m.entries, now_us);
 	return lowered;
 }

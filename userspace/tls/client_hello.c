@@ -9,6 +9,8 @@
 #include <errno.h>
 #include <string.h>
 
+#include "base/bytes.h"
+
 #define RECORD_HEAD      5u
 #define RECORD_MAX       16384u
 #define RECORD_HANDSHAKE 22
@@ -22,54 +24,13 @@
 #define EXTENSION_ALPN        16
 #define NAME_HOST             0
 
-/* --- bytes ------------------------------------------------------------------------------------ */
-
-struct span {
-	const uint8_t *at;
-	size_t left;
-};
-
-/* Takes the next <n> bytes off <from>. Returns false if there are fewer. */
-static bool hello_take(struct span *from, size_t n, struct span *ret)
-{
-	if (from->left < n)
-		return false;
-	*ret = (struct span){from->at, n};
-	from->at += n;
-	from->left -= n;
-	return true;
-}
-
-static bool hello_take_number(struct span *from, size_t bytes, uint32_t *ret)
-{
-	struct span digits;
-
-	if (!hello_take(from, bytes, &digits))
-		return false;
-	*ret = 0;
-	for (size_t i = 0; i < bytes; i++)
-		*ret = *ret << 8 | digits.at[i];
-	return true;
-}
-
-/*
- * Takes a vector off <from>: a length, which is a number of <bytes_of_length> bytes, and that many
- * bytes.
- */
-static bool hello_take_vector(struct span *from, size_t bytes_of_length, struct span *ret)
-{
-	uint32_t n;
-
-	return hello_take_number(from, bytes_of_length, &n) && hello_take(from, n, ret);
-}
-
 /* --- the message ------------------------------------------------------------------------------ */
 
 /*
  * Copies a host name to <name> in lower case. Ignores a dot at its end, which stands for the DNS
  * root. Refuses characters that could manipulate a log or end a string.
  */
-static bool hello_read_host(struct span text, char *name)
+static bool hello_read_host(struct lb_reader text, char *name)
 {
 	if (text.left && text.at[text.left - 1] == '.')
 		text.left--;
@@ -84,32 +45,32 @@ static bool hello_read_host(struct span text, char *name)
 	return true;
 }
 
-static bool hello_read_server_name(struct span body, struct lb_client_hello *ret)
+static bool hello_read_server_name(struct lb_reader body, struct lb_client_hello *ret)
 {
-	struct span list, name;
-	uint32_t type;
+	struct lb_reader list = lb_read_vector(&body, 2);
 
-	if (!hello_take_vector(&body, 2, &list) || body.left || !list.left)
+	if (body.left || !list.left)
 		return false;
 	while (list.left) {
-		if (!hello_take_number(&list, 1, &type) || !hello_take_vector(&list, 2, &name))
-			return false;
-		if (type == NAME_HOST && !hello_read_host(name, ret->name))
+		uint64_t type = lb_read_number(&list, 1);
+		struct lb_reader name = lb_read_vector(&list, 2);
+
+		if (name.bad || (type == NAME_HOST && !hello_read_host(name, ret->name)))
 			return false;
 	}
 	return true;
 }
 
-static bool hello_read_alpn(struct span body, struct lb_client_hello *ret)
+static bool hello_read_alpn(struct lb_reader body, struct lb_client_hello *ret)
 {
-	struct span list, protocol;
+	struct lb_reader list = lb_read_vector(&body, 2);
 
-	if (!hello_take_vector(&body, 2, &list) || body.left || !list.left)
+	if (body.left || !list.left)
 		return false;
 	ret->alpn = list.at;
 	ret->alpn_len = list.left;
 	while (list.left)
-		if (!hello_take_vector(&list, 1, &protocol) || !protocol.left)
+		if (!lb_read_vector(&list, 1).left)
 			return false;
 	return true;
 }
@@ -118,14 +79,15 @@ static bool hello_read_alpn(struct span body, struct lb_client_hello *ret)
  * Refuses an extension that occurs twice: this node could use the first one and the backend the
  * second.
  */
-static bool hello_read_extensions(struct span all, struct lb_client_hello *ret)
+static bool hello_read_extensions(struct lb_reader all, struct lb_client_hello *ret)
 {
 	bool named = false, offered = false;
-	struct span body;
-	uint32_t type;
 
 	while (all.left) {
-		if (!hello_take_number(&all, 2, &type) || !hello_take_vector(&all, 2, &body))
+		uint64_t type = lb_read_number(&all, 2);
+		struct lb_reader body = lb_read_vector(&all, 2);
+
+		if (body.bad)
 			return false;
 		if (type == EXTENSION_SERVER_NAME) {
 			if (named || !hello_read_server_name(body, ret))
@@ -140,22 +102,23 @@ static bool hello_read_extensions(struct span all, struct lb_client_hello *ret)
 	return true;
 }
 
-static bool hello_read_message(struct span body, struct lb_client_hello *ret)
+static bool hello_read_message(struct lb_reader body, struct lb_client_hello *ret)
 {
-	struct span random, session, suites, methods, extensions;
-	uint32_t version;
+	uint64_t version = lb_read_number(&body, 2);
+	struct lb_reader session, suites, methods, extensions;
 
-	if (!hello_take_number(&body, 2, &version) || version >> 8 != VERSION_MAJOR ||
-	    !hello_take(&body, RANDOM_BYTES, &random) || !hello_take_vector(&body, 1, &session) ||
-	    session.left > SESSION_ID_MAX || !hello_take_vector(&body, 2, &suites) ||
-	    !suites.left || suites.left % 2 || !hello_take_vector(&body, 1, &methods) ||
-	    !methods.left)
+	(void)lb_read_span(&body, RANDOM_BYTES);
+	session = lb_read_vector(&body, 1);
+	suites = lb_read_vector(&body, 2);
+	methods = lb_read_vector(&body, 1);
+	if (body.bad || version >> 8 != VERSION_MAJOR || session.left > SESSION_ID_MAX ||
+	    !suites.left || suites.left % 2 || !methods.left)
 		return false;
 	/* A ClientHello need not have extensions before TLS 1.3 (RFC 5246, 7.4.1.2). */
 	if (!body.left)
 		return true;
-	return hello_take_vector(&body, 2, &extensions) && !body.left &&
-	       hello_read_extensions(extensions, ret);
+	extensions = lb_read_vector(&body, 2);
+	return !body.bad && !body.left && hello_read_extensions(extensions, ret);
 }
 
 /* --- records ---------------------------------------------------------------------------------- */
@@ -187,7 +150,7 @@ static int hello_check_record(const struct reading *r, size_t have)
 		return r->used ? -EBADMSG : -EPROTO;
 	if (have < RECORD_HEAD)
 		return 0;
-	size = (size_t)head[3] << 8 | head[4];
+	size = lb_be_get(head + 3, 2);
 	return size && size <= RECORD_MAX ? 0 : -EBADMSG;
 }
 
@@ -199,7 +162,7 @@ static int hello_check_message(struct reading *r)
 		return -EPROTO;
 	if (r->used < MESSAGE_HEAD)
 		return 0;
-	r->message = MESSAGE_HEAD + ((size_t)head[1] << 16 | (size_t)head[2] << 8 | head[3]);
+	r->message = MESSAGE_HEAD + lb_be_get(head + 1, 3);
 	return r->message <= LB_CLIENT_HELLO_MAX ? 0 : -EMSGSIZE;
 }
 
@@ -236,7 +199,7 @@ static int hello_gather(struct reading *r, size_t *need)
 			*need = r->at + RECORD_HEAD + 1;
 			return -EAGAIN;
 		}
-		size = (size_t)r->data[r->at + 3] << 8 | r->data[r->at + 4];
+		size = lb_be_get(r->data + r->at + 3, 2);
 		have -= RECORD_HEAD;
 		here = have < size ? have : size;
 		memmove(r->data + r->used, r->data + r->at + RECORD_HEAD, here);
@@ -269,7 +232,7 @@ int lb_client_hello_read(uint8_t *data, size_t len, struct lb_client_hello *ret,
 		*need = more;
 	if (err)
 		return err;
-	if (!hello_read_message((struct span){data + MESSAGE_HEAD, r.message - MESSAGE_HEAD},
+	if (!hello_read_message((struct lb_reader){data + MESSAGE_HEAD, r.message - MESSAGE_HEAD},
 				&hello))
 		return -EBADMSG;
 	*ret = hello;
@@ -278,11 +241,14 @@ int lb_client_hello_read(uint8_t *data, size_t len, struct lb_client_hello *ret,
 
 bool lb_client_hello_offers(const struct lb_client_hello *hello, const char *protocol)
 {
-	struct span list = {hello->alpn, hello->alpn_len}, one;
+	struct lb_reader list = {hello->alpn, hello->alpn_len};
 	size_t len = strlen(protocol);
 
-	while (hello_take_vector(&list, 1, &one))
+	while (lb_reader_has_more(&list)) {
+		struct lb_reader one = lb_read_vector(&list, 1);
+
 		if (one.left == len && !memcmp(one.at, protocol, len))
 			return true;
+	}
 	return false;
 }

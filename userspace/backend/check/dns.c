@@ -11,6 +11,7 @@
 #include <sys/random.h>
 
 #include "backend/check/answer.h"
+#include "base/bytes.h"
 #include "base/cleanup.h"
 
 #define LENGTH_BYTES 2u
@@ -26,11 +27,6 @@
 #define RCODE 0x0fu
 
 #define CLASS_IN 1u
-
-static uint32_t dns_read_16(const uint8_t *at)
-{
-	return (uint32_t)at[0] << 8 | at[1];
-}
 
 /* Writes the question of the check, and returns its size. The configuration has a sound name. */
 static size_t dns_write_question(const struct lb_health_check_config *config,
@@ -59,7 +55,7 @@ static void dns_begin(struct lb_answer *a)
 	/* This fails only before the kernel has a seed. Each check has another port as well. */
 	if (getrandom(header, 2, GRND_NONBLOCK) < 0)
 		header[0] = 1;
-	a->number = dns_read_16(header);
+	a->number = (uint32_t)lb_be_get(header, 2);
 	if (!a->config->by_datagram)
 		lb_answer_say(a, length, sizeof(length));
 	lb_answer_say(a, header, sizeof(header));
@@ -72,7 +68,7 @@ static bool dns_repeats_question(const struct lb_answer *a, const uint8_t *messa
 	uint8_t question[QUESTION_MAX];
 	size_t size = dns_write_question(a->config, question);
 
-	if (dns_read_16(message + 4) != 1 || n < HEADER_BYTES + size)
+	if (lb_be_get(message + 4, 2) != 1 || n < HEADER_BYTES + size)
 		return false;
 	for (size_t i = 0; i < size; i++)
 		if (tolower(message[HEADER_BYTES + i]) != tolower(question[i]))
@@ -103,8 +99,8 @@ static enum lb_verdict dns_judge(struct lb_answer *a, const uint8_t *message, si
 		return lb_answer_strange(a, "the answer is not that of DNS");
 	rcode = (enum lb_dns_rcode)(message[3] & RCODE);
 	/* A server that has not read the question sends only a header. */
-	is_bare_error = !dns_read_16(message + 4) && rcode && rcode != LB_DNS_NXDOMAIN;
-	if (dns_read_16(message) != a->number ||
+	is_bare_error = !lb_be_get(message + 4, 2) && rcode && rcode != LB_DNS_NXDOMAIN;
+	if (lb_be_get(message, 2) != a->number ||
 	    (!is_bare_error && !dns_repeats_question(a, message, n)))
 		return lb_answer_bad(a, "the answer is to another question");
 	if (dns_accepts(a->config, rcode))
@@ -119,7 +115,7 @@ static enum lb_verdict dns_take(struct lb_answer *a, const char *datagram, size_
 {
 	const uint8_t *message = (const uint8_t *)datagram;
 
-	if (n >= HEADER_BYTES && dns_read_16(message) != a->number)
+	if (n >= HEADER_BYTES && lb_be_get(message, 2) != a->number)
 		return LB_VERDICT_MORE;
 	return dns_judge(a, message, n);
 }
@@ -135,7 +131,7 @@ static enum lb_verdict dns_feed(struct lb_answer *a, const char *bytes, size_t n
 	a->at += (uint32_t)n;
 	if (a->at < LENGTH_BYTES)
 		return LB_VERDICT_MORE;
-	needed = MIN(dns_read_16(kept), HEADER_BYTES + QUESTION_MAX);
+	needed = MIN(lb_be_get(kept, 2), HEADER_BYTES + QUESTION_MAX);
 	if (a->at < LENGTH_BYTES + needed)
 		return LB_VERDICT_MORE;
 	return dns_judge(a, kept + LENGTH_BYTES, needed);

@@ -14,6 +14,7 @@
 #include <arpa/inet.h>
 
 #include "backend/check/pgsql_password.h"
+#include "base/bytes.h"
 
 #define STRANGE "the answer is not PostgreSQL's"
 
@@ -27,14 +28,6 @@
 #define PGSQL_DATABASE "postgres"
 
 static const struct lb_login_protocol pgsql_protocol;
-
-static uint32_t pgsql_number(const void *bytes)
-{
-	uint32_t number;
-
-	memcpy(&number, bytes, sizeof(number));
-	return ntohl(number);
-}
 
 /* --- the check's messages --------------------------------------------------------------------- */
 
@@ -113,7 +106,7 @@ static enum lb_verdict pgsql_judge_request(struct lb_answer *a, const char *body
 
 	if (len < sizeof(request) || a->login.stage != LB_LOGIN_LOGIN)
 		return lb_answer_strange(a, STRANGE);
-	request = pgsql_number(body);
+	request = (uint32_t)lb_be_get(body, 4);
 	a->login.pgsql.authenticated = !request;
 	if (!lb_login_password(a))
 		return request ? lb_login_refused(a, LB_REFUSAL_STRANGER,
@@ -171,7 +164,7 @@ static enum lb_verdict pgsql_judge(struct lb_answer *a, const char *body, size_t
 
 static uint32_t pgsql_body_bytes(const uint8_t *head)
 {
-	return pgsql_number(head + 1) - 4;
+	return (uint32_t)lb_be_get(head + 1, 4) - 4;
 }
 
 static const struct lb_login_protocol pgsql_protocol = {

@@ -10,6 +10,7 @@
 #include <string.h>
 #include <sys/param.h>
 
+#include "base/bytes.h"
 #include "base/hash.h"
 
 #define FORMAT            1u
@@ -81,34 +82,35 @@ static void link_hear_ack(struct lb_copy_link *l, uint32_t acked, uint32_t later
 			link_note_arrival(l, acked + i);
 }
 
-static void link_hear_batch(struct lb_copy_link *l, int64_t now_ns, const uint8_t *at, size_t len)
+static void link_hear_batch(struct lb_copy_link *l, int64_t now_ns, struct lb_reader *r)
 {
-	uint32_t number = (uint32_t)lb_copy_take_number(&at, 4);
-	int64_t waited_ns = (int64_t)lb_copy_take_number(&at, 4) * 1000;
+	uint32_t number = (uint32_t)lb_read_number(r, 4);
+	int64_t waited_ns = (int64_t)lb_read_number(r, 4) * 1000;
 	struct lb_copy_batch **slot = link_slot(l->in, number);
 
 	l->owes_ack = true;
 	if (number - l->expected >= LB_COPY_LINK_WINDOW || *slot)
 		return;
-	*slot = malloc(sizeof(**slot) + len);
+	*slot = malloc(sizeof(**slot) + r->left);
 	if (!*slot)
 		return;
-	**slot = (struct lb_copy_batch){.made_ns = now_ns - waited_ns, .len = len};
-	memcpy((*slot)->bytes, at, len);
+	**slot = (struct lb_copy_batch){.made_ns = now_ns - waited_ns, .len = r->left};
+	memcpy((*slot)->bytes, r->at, r->left);
 }
 
 int lb_copy_link_receive(struct lb_copy_link *l, int64_t now_ns, const uint8_t *bytes, size_t len)
 {
+	struct lb_reader r = {bytes, len};
 	uint64_t from, to;
 	uint32_t acked;
 
 	if (len != HEAD_BYTES &&
 	    (len <= HEAD_BYTES + BATCH_HEAD_BYTES || len > LB_COPY_DATAGRAM_BYTES))
 		return -EBADMSG;
-	if (*bytes++ != FORMAT)
+	if (lb_read_number(&r, 1) != FORMAT)
 		return -EBADMSG;
-	from = lb_copy_take_number(&bytes, 8);
-	to = lb_copy_take_number(&bytes, 8);
+	from = lb_read_number(&r, 8);
+	to = lb_read_number(&r, 8);
 	if (!from)
 		return -EBADMSG;
 	if (from == l->former && now_ns < l->former_until_ns)
@@ -119,10 +121,10 @@ int lb_copy_link_receive(struct lb_copy_link *l, int64_t now_ns, const uint8_t *
 	if (to != l->own)
 		return 0;
 	l->is_up = true;
-	acked = (uint32_t)lb_copy_take_number(&bytes, 4);
-	link_hear_ack(l, acked, (uint32_t)lb_copy_take_number(&bytes, 4));
-	if (len > HEAD_BYTES)
-		link_hear_batch(l, now_ns, bytes, len - HEAD_BYTES - BATCH_HEAD_BYTES);
+	acked = (uint32_t)lb_read_number(&r, 4);
+	link_hear_ack(l, acked, (uint32_t)lb_read_number(&r, 4));
+	if (r.left)
+		link_hear_batch(l, now_ns, &r);
 	return 1;
 }
 
@@ -178,17 +180,17 @@ static uint32_t link_find_due(struct lb_copy_link *l, int64_t now_ns)
 	return l->next;
 }
 
-static void link_put_head(struct lb_copy_link *l, uint8_t **at)
+static void link_put_head(struct lb_copy_link *l, struct lb_writer *w)
 {
 	uint32_t later = 0;
 
 	for (uint32_t i = 0; i < LB_COPY_LINK_WINDOW; i++)
 		later |= *link_slot(l->in, l->expected + i) ? 1u << i : 0;
-	lb_copy_put_number(at, FORMAT, 1);
-	lb_copy_put_number(at, l->own, 8);
-	lb_copy_put_number(at, l->theirs, 8);
-	lb_copy_put_number(at, l->expected, 4);
-	lb_copy_put_number(at, later, 4);
+	lb_write_number(w, FORMAT, 1);
+	lb_write_number(w, l->own, 8);
+	lb_write_number(w, l->theirs, 8);
+	lb_write_number(w, l->expected, 4);
+	lb_write_number(w, later, 4);
 	l->owes_ack = false;
 }
 
@@ -197,16 +199,17 @@ size_t lb_copy_link_send(struct lb_copy_link *l, int64_t now_ns,
 {
 	uint32_t number = link_find_due(l, now_ns);
 	struct lb_copy_batch *b = number == l->next ? NULL : *link_slot(l->out, number);
+	struct lb_writer w = {ret, LB_COPY_DATAGRAM_BYTES};
 
 	if (!b && !l->owes_ack)
 		return 0;
-	link_put_head(l, &ret);
+	link_put_head(l, &w);
 	if (!b)
-		return HEAD_BYTES;
+		return w.len;
 	b->sent_ns = now_ns;
 	b->order = ++l->sendings;
-	lb_copy_put_number(&ret, number, 4);
-	lb_copy_put_number(&ret, MIN((uint64_t)(now_ns - b->made_ns) / 1000, UINT32_MAX), 4);
-	memcpy(ret, b->bytes, b->len);
-	return HEAD_BYTES + BATCH_HEAD_BYTES + b->len;
+	lb_write_number(&w, number, 4);
+	lb_write_number(&w, MIN((uint64_t)(now_ns - b->made_ns) / 1000, UINT32_MAX), 4);
+	lb_write_bytes(&w, b->bytes, b->len);
+	return w.len;
 }

@@ -13,6 +13,7 @@
 
 #include <stddef.h>
 
+#include "base/bytes.h"
 #include "cluster/wire.h"
 #include "flow/copy.h"
 
@@ -78,7 +79,7 @@ bool lb_copy_message_write(struct lb_copy_writer *w, const struct lb_copy_messag
 
 struct lb_copy_reader {
 	int64_t made_ns; /* when the batch was written, by our clock */
-	const uint8_t *at, *end;
+	struct lb_reader rest;
 	struct lb_copy copy; /* of the last message */
 };
 
@@ -87,21 +88,5 @@ bool lb_copy_reader_open(struct lb_copy_reader *r, const uint8_t *bytes, size_t 
 			 int64_t made_ns);
 /* Returns false after the last message. */
 bool lb_copy_message_read(struct lb_copy_reader *r, struct lb_copy_message *ret);
-
-/* These write and read a number of <n> bytes, and move *at behind it. */
-static inline void lb_copy_put_number(uint8_t **at, uint64_t v, size_t n)
-{
-	while (n--)
-		*(*at)++ = (uint8_t)(v >> 8 * n);
-}
-
-static inline uint64_t lb_copy_take_number(const uint8_t **at, size_t n)
-{
-	uint64_t v = 0;
-
-	while (n--)
-		v = v << 8 | *(*at)++;
-	return v;
-}
 
 #endif

@@ -1,11 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* See sticky.h. */
+/*
+ * See sticky.h. The bytes of a copy are these, where the table is its sticky_name_of():
+ *
+ *	table 8 | key 16 | backend 8 | version 8 | idle_ms 8 | bits 1 | hops 1 | flags 1
+ */
 #include "cluster/copies/sticky.h"
 
-#include <endian.h>
 #include <errno.h>
 #include <string.h>
 
+#include "base/bytes.h"
 #include "base/cleanup.h"
 #include "base/hash.h"
 #include "rule/sticky.h"
@@ -14,15 +18,6 @@
 #define NUMBER_MAX (1ull << 62)
 
 enum { MOVED = 1 };
-
-/* The bytes of a copy. */
-struct wire {
-	__be64 table; /* sticky_name_of() */
-	lb_mapped_ip key;
-	__be64 backend, version, idle_ms;
-	uint8_t bits, hops, flags;
-} __attribute__((packed));
-_Static_assert(sizeof(struct wire) == 51, "other nodes read it");
 
 struct lb_sticky_user {
 	uint64_t name;
@@ -100,26 +95,24 @@ struct step {
 static bool sticky_put(void *arg, const struct lb_sticky_update *n)
 {
 	struct step *step = arg;
-	struct wire w = {
-		.table = htobe64(step->table),
-		.backend = htobe64(n->backend),
-		.version = htobe64(n->version),
-		.idle_ms = htobe64(n->idle_ms),
-		.bits = n->bits,
-		.hops = n->hops,
-		.flags = n->moved ? MOVED : 0,
-	};
 	/* Each node has its own id for a client, as it passes on the updates that it has got. */
 	struct lb_copy copy = {
 		.id = lb_hash_mix(lb_hash(n->key, sizeof(n->key)) ^ step->table ^ step->c->node)
 			      ?: 1,
 		.kind = LB_COPY_STICKY,
 		.taken_ns = (int64_t)step->now_ms * 1000000,
-		.len = sizeof(w),
 	};
+	struct lb_writer w = {copy.bytes, sizeof(copy.bytes)};
 
-	memcpy((char *)&w + offsetof(struct wire, key), n->key, sizeof(n->key));
-	memcpy(copy.bytes, &w, sizeof(w));
+	lb_write_number(&w, step->table, 8);
+	lb_write_bytes(&w, n->key, sizeof(n->key));
+	lb_write_number(&w, n->backend, 8);
+	lb_write_number(&w, n->version, 8);
+	lb_write_number(&w, n->idle_ms, 8);
+	lb_write_number(&w, n->bits, 1);
+	lb_write_number(&w, n->hops, 1);
+	lb_write_number(&w, n->moved ? MOVED : 0, 1);
+	copy.len = (uint16_t)w.len;
 	if (step->left && step->c->sink->put(step->c->sink, &copy)) {
 		step->left--;
 		return true;
@@ -164,23 +157,19 @@ static bool sticky_parse(const struct lb_copy *copy, uint64_t now_ms, uint64_t *
 			 struct lb_sticky_update *ret)
 {
 	const int64_t age_ms = (int64_t)now_ms - copy->taken_ns / 1000000;
-	struct wire w;
+	struct lb_reader r = {copy->bytes, copy->len};
 
-	if (copy->len < sizeof(w))
+	*table = lb_read_number(&r, 8);
+	lb_read_bytes(&r, ret->key, sizeof(ret->key));
+	ret->backend = lb_read_number(&r, 8);
+	ret->version = lb_read_number(&r, 8);
+	ret->idle_ms = lb_read_number(&r, 8);
+	ret->bits = (uint8_t)lb_read_number(&r, 1);
+	ret->hops = (uint8_t)lb_read_number(&r, 1);
+	ret->moved = lb_read_number(&r, 1) & MOVED;
+	if (r.bad || ret->version > NUMBER_MAX || ret->idle_ms > NUMBER_MAX)
 		return false;
-	memcpy(&w, copy->bytes, sizeof(w));
-	if (be64toh(w.version) > NUMBER_MAX || be64toh(w.idle_ms) > NUMBER_MAX)
-		return false;
-	*table = be64toh(w.table);
-	*ret = (struct lb_sticky_update){
-		.backend = be64toh(w.backend),
-		.version = be64toh(w.version),
-		.idle_ms = be64toh(w.idle_ms) + (uint64_t)(age_ms > 0 ? age_ms : 0),
-		.bits = w.bits,
-		.hops = w.hops,
-		.moved = w.flags & MOVED,
-	};
-	memcpy(ret->key, copy->bytes + offsetof(struct wire, key), sizeof(ret->key));
+	ret->idle_ms += (uint64_t)(age_ms > 0 ? age_ms : 0);
 	return true;
 }
 

@@ -16,6 +16,7 @@
 #include <string.h>
 #include <sys/param.h>
 
+#include "base/bytes.h"
 #include "base/cleanup.h"
 #include "cluster/passing/filter.h"
 
@@ -53,7 +54,7 @@ struct lb_conversations {
 	void *arg;
 	bool has_begun;
 	uint32_t updates_told; /* those before this one were sent once, and wait for their repeat */
-	uint32_t next_slot; /* whose turn it is */
+	uint32_t next_slot;    /* whose turn it is */
 	struct peer peers[LB_FILTER_PEERS];
 	struct lb_announced own;
 	struct lb_filter filter;
@@ -117,8 +118,7 @@ uint32_t lb_conversations_awaited(const struct lb_conversations *c)
 
 /* A message is read twice. The first reading only checks it. */
 struct reading {
-	const uint8_t *at, *end;
-	bool is_bad;
+	struct lb_reader in;
 	struct lb_conversations *c; /* NULL in the first reading */
 	uint32_t slot;
 };
@@ -126,23 +126,15 @@ struct reading {
 /* Returns the next number, of <bytes>. One outside of <least>..<most> makes the message bad. */
 static uint64_t conversations_get(struct reading *r, size_t bytes, uint64_t least, uint64_t most)
 {
-	uint64_t value = 0;
+	uint64_t value = lb_read_number(&r->in, bytes);
 
-	r->is_bad |= (size_t)(r->end - r->at) < bytes;
-	while (!r->is_bad && bytes--)
-		value = value << 8 | *r->at++;
-	r->is_bad |= value < least || value > most;
-	return r->is_bad ? 0 : value;
+	r->in.bad |= value < least || value > most;
+	return r->in.bad ? 0 : value;
 }
 
 static uint32_t conversations_get_digest(struct reading *r)
 {
 	return (uint32_t)conversations_get(r, 4, 0, UINT32_MAX);
-}
-
-static bool conversations_has_more(const struct reading *r)
-{
-	return !r->is_bad && r->at < r->end;
 }
 
 /* Returns the filter if this reading is to change it, or else NULL. */
@@ -176,7 +168,7 @@ static void conversations_read_summary(struct reading *r)
 
 static void conversations_read_digests(struct reading *r)
 {
-	while (conversations_has_more(r)) {
+	while (lb_reader_has_more(&r->in)) {
 		uint64_t first = conversations_get(r, 1, 0, LB_GROUPS - 1) * LB_GROUP_PAGES;
 		uint64_t count = conversations_get(r, 1, 0, LB_GROUP_PAGES);
 		uint32_t theirs[LB_GROUP_PAGES] = {};
@@ -195,7 +187,7 @@ static void conversations_read_pages(struct reading *r)
 {
 	struct lb_filter *filter = conversations_filter_of(r);
 
-	while (conversations_has_more(r)) {
+	while (lb_reader_has_more(&r->in)) {
 		struct lb_page page;
 
 		page.number = (uint32_t)conversations_get(r, 2, 0, LB_PAGES - 1);
@@ -211,7 +203,7 @@ static void conversations_read_updates(struct reading *r)
 {
 	struct lb_filter *filter = conversations_filter_of(r);
 
-	while (conversations_has_more(r)) {
+	while (lb_reader_has_more(&r->in)) {
 		bool is_present = conversations_get(r, 1, 0, 1);
 		uint64_t hash = conversations_get(r, LB_FILTER_HASH_BITS / 8, 0, UINT64_MAX);
 
@@ -241,55 +233,38 @@ int lb_conversations_receive(struct lb_conversations *c, uint64_t id, const uint
 		return -EBADMSG;
 	if (bytes[0] != FORMAT || bytes[1] >= KINDS || !readers[bytes[1]])
 		return -EPROTONOSUPPORT;
-	trial = (struct reading){.at = bytes + 2, .end = bytes + len};
+	trial = (struct reading){.in = {bytes + 2, len - 2}};
 	readers[bytes[1]](&trial);
-	if (trial.is_bad || trial.at != trial.end)
+	if (trial.in.bad || trial.in.left)
 		return -EBADMSG;
-	readers[bytes[1]](
-		&(struct reading){.at = bytes + 2, .end = bytes + len, .c = c, .slot = slot});
+	readers[bytes[1]](&(struct reading){.in = {bytes + 2, len - 2}, .c = c, .slot = slot});
 	return 0;
 }
 
 /* --- out -------------------------------------------------------------------------------------- */
 
-struct writing {
-	size_t len;
-	uint8_t bytes[LB_CONVERSATIONS_MESSAGE_MAX];
-};
-
-static void conversations_put(struct writing *w, size_t bytes, uint64_t value)
-{
-	while (bytes--)
-		w->bytes[w->len++] = (uint8_t)(value >> 8 * bytes);
-}
-
-static void conversations_begin(struct writing *w, enum kind kind)
+static void conversations_begin(struct lb_writer *w, enum kind kind)
 {
 	w->len = 0;
-	conversations_put(w, 1, FORMAT);
-	conversations_put(w, 1, kind);
-}
-
-static bool conversations_fits(const struct writing *w, size_t bytes)
-{
-	return w->len + bytes <= sizeof(w->bytes);
+	lb_write_number(w, FORMAT, 1);
+	lb_write_number(w, kind, 1);
 }
 
 /* Whether <w> has more than its head. */
-static bool conversations_has_items(const struct writing *w)
+static bool conversations_has_items(const struct lb_writer *w)
 {
 	return w->len > 2;
 }
 
 /* Adds the updates from *at to <end>, as far as they fit. Each says how it is now. */
-static void conversations_put_updates(const struct lb_conversations *c, struct writing *w,
+static void conversations_put_updates(const struct lb_conversations *c, struct lb_writer *w,
 				      uint32_t *at, uint32_t end)
 {
-	while (*at != end && conversations_fits(w, 1 + LB_FILTER_HASH_BITS / 8)) {
+	while (*at != end && lb_writer_fits(w, 1 + LB_FILTER_HASH_BITS / 8)) {
 		uint64_t hash = c->own.updates[(*at)++ % LB_ANNOUNCED_UPDATES];
 
-		conversations_put(w, 1, lb_announced_has(&c->own, hash));
-		conversations_put(w, LB_FILTER_HASH_BITS / 8, hash);
+		lb_write_number(w, lb_announced_has(&c->own, hash), 1);
+		lb_write_number(w, hash, LB_FILTER_HASH_BITS / 8);
 	}
 }
 
@@ -297,7 +272,8 @@ static void conversations_put_updates(const struct lb_conversations *c, struct w
 static void conversations_tell_updates(struct lb_conversations *c, uint32_t peers)
 {
 	uint32_t repeats_end = c->updates_told;
-	struct writing w;
+	uint8_t bytes[LB_CONVERSATIONS_MESSAGE_MAX];
+	struct lb_writer w = {bytes, sizeof(bytes)};
 
 	for (uint32_t i = 0; i < MIN(UPDATE_MESSAGES / peers, UPDATES_TO_ONE); i++) {
 		conversations_begin(&w, UPDATES);
@@ -315,7 +291,7 @@ static void conversations_tell_updates(struct lb_conversations *c, uint32_t peer
 /* Each of the next four functions returns whether it has written a message for the peer. */
 
 static bool conversations_write_hello(struct lb_conversations *c, struct peer *p, uint64_t now_ms,
-				      struct writing *w)
+				      struct lb_writer *w)
 {
 	if (!c->filter.buckets || p->is_known || now_ms < p->hello_ms)
 		return false;
@@ -325,7 +301,7 @@ static bool conversations_write_hello(struct lb_conversations *c, struct peer *p
 }
 
 static bool conversations_write_summary(struct lb_conversations *c, struct peer *p, uint64_t now_ms,
-					struct writing *w)
+					struct lb_writer *w)
 {
 	bool would_differ = p->owed.is_used || c->updates_told != c->own.updates_end;
 
@@ -337,32 +313,32 @@ static bool conversations_write_summary(struct lb_conversations *c, struct peer 
 	p->summary_ms = now_ms + SUMMARY_MS;
 	conversations_begin(w, SUMMARY);
 	for (uint32_t group = 0; group < LB_GROUPS; group++)
-		conversations_put(w, 4, c->own.digests.groups[group]);
+		lb_write_number(w, c->own.digests.groups[group], 4);
 	return true;
 }
 
-static bool conversations_put_group(struct writing *w, const struct lb_digests *d, uint32_t group)
+static bool conversations_put_group(struct lb_writer *w, const struct lb_digests *d, uint32_t group)
 {
 	const uint32_t *pages = &d->pages[(size_t)group * LB_GROUP_PAGES];
 	size_t count = 0;
 
 	for (uint32_t i = 0; i < LB_GROUP_PAGES; i++)
 		count += pages[i] != 0;
-	if (!conversations_fits(w, 2 + 5 * count))
+	if (!lb_writer_fits(w, 2 + 5 * count))
 		return false;
-	conversations_put(w, 1, group);
-	conversations_put(w, 1, count);
+	lb_write_number(w, group, 1);
+	lb_write_number(w, count, 1);
 	for (uint32_t i = 0; i < LB_GROUP_PAGES; i++) {
 		if (!pages[i])
 			continue;
-		conversations_put(w, 1, i);
-		conversations_put(w, 4, pages[i]);
+		lb_write_number(w, i, 1);
+		lb_write_number(w, pages[i], 4);
 	}
 	return true;
 }
 
 static bool conversations_write_digests(struct lb_conversations *c, struct peer *p,
-					struct writing *w)
+					struct lb_writer *w)
 {
 	conversations_begin(w, DIGESTS);
 	for (uint32_t group = 0; group < LB_GROUPS; group++) {
@@ -374,23 +350,24 @@ static bool conversations_write_digests(struct lb_conversations *c, struct peer 
 	return conversations_has_items(w);
 }
 
-static bool conversations_put_page(struct writing *w, const struct lb_announced *own,
+static bool conversations_put_page(struct lb_writer *w, const struct lb_announced *own,
 				   uint32_t number)
 {
 	struct lb_page page;
 
 	lb_announced_read(own, number, &page);
-	if (!conversations_fits(w, 4 + 4 * (size_t)page.count))
+	if (!lb_writer_fits(w, 4 + 4 * (size_t)page.count))
 		return false;
-	conversations_put(w, 2, number);
-	conversations_put(w, 2, page.count);
+	lb_write_number(w, number, 2);
+	lb_write_number(w, page.count, 2);
 	for (uint32_t i = 0; i < page.count; i++)
-		conversations_put(w, 4, page.lows[i]);
+		lb_write_number(w, page.lows[i], 4);
 	return true;
 }
 
 /* The search goes round, so pages that change all the time do not keep the others waiting. */
-static bool conversations_write_pages(struct lb_conversations *c, struct peer *p, struct writing *w)
+static bool conversations_write_pages(struct lb_conversations *c, struct peer *p,
+				      struct lb_writer *w)
 {
 	conversations_begin(w, PAGES);
 	for (uint32_t seen = 0; p->owed.is_used && seen < LB_PAGES;) {
@@ -411,7 +388,8 @@ static bool conversations_write_pages(struct lb_conversations *c, struct peer *p
 static void conversations_compare(struct lb_conversations *c, uint64_t now_ms)
 {
 	uint32_t left = COMPARING_MESSAGES, done = 0;
-	struct writing w;
+	uint8_t bytes[LB_CONVERSATIONS_MESSAGE_MAX];
+	struct lb_writer w = {bytes, sizeof(bytes)};
 
 	for (uint32_t turn = 0; left && turn < COMPARING_TO_ONE * LB_FILTER_PEERS; turn++) {
 		uint32_t slot = c->next_slot++ % LB_FILTER_PEERS;

@@ -5,9 +5,10 @@
 #include <errno.h>
 #include <string.h>
 
-#define FORMAT     1u
-#define FLAG_ASKS  1u
-#define HEAD_BYTES 35u /* up to the first count, and that */
+#include "base/bytes.h"
+
+#define FORMAT    1u
+#define FLAG_ASKS 1u
 
 _Static_assert(LB_HELLO_BYTES_MAX <= sizeof(((struct lb_passing_note *)0)->hello), "it is kept");
 
@@ -68,85 +69,69 @@ bool lb_hello_has_mac(const struct lb_hello *h, lb_mac_word mac)
 	return false;
 }
 
-static void hello_encode(uint8_t **at, uint64_t number, size_t bytes)
-{
-	while (bytes--)
-		*(*at)++ = (uint8_t)(number >> 8 * bytes);
-}
-
-static uint64_t hello_decode(const uint8_t **at, size_t bytes)
-{
-	uint64_t number = 0;
-
-	while (bytes--)
-		number = number << 8 | *(*at)++;
-	return number;
-}
-
 size_t lb_hello_write(const struct lb_hello *h, uint8_t bytes[LB_HELLO_BYTES_MAX])
 {
-	uint8_t *at = bytes;
+	struct lb_writer w = {bytes, LB_HELLO_BYTES_MAX};
 
-	hello_encode(&at, FORMAT, 1);
-	hello_encode(&at, h->asks ? FLAG_ASKS : 0, 1);
-	hello_encode(&at, h->version, 8);
-	hello_encode(&at, h->heard, 8);
-	hello_encode(&at, h->boot, 8);
-	hello_encode(&at, h->moves, 4);
-	hello_encode(&at, h->reset_s, 4);
-	hello_encode(&at, h->ifaces_count, 1);
+	lb_write_number(&w, FORMAT, 1);
+	lb_write_number(&w, h->asks ? FLAG_ASKS : 0, 1);
+	lb_write_number(&w, h->version, 8);
+	lb_write_number(&w, h->heard, 8);
+	lb_write_number(&w, h->boot, 8);
+	lb_write_number(&w, h->moves, 4);
+	lb_write_number(&w, h->reset_s, 4);
+	lb_write_number(&w, h->ifaces_count, 1);
 	for (uint32_t i = 0; i < h->ifaces_count; i++) {
-		at = mempcpy(at, &h->ifaces[i].mac, sizeof(lb_mac));
-		hello_encode(&at, h->ifaces[i].name, 2);
+		lb_write_bytes(&w, &h->ifaces[i].mac, sizeof(lb_mac));
+		lb_write_number(&w, h->ifaces[i].name, 2);
 	}
-	hello_encode(&at, h->shared_count, 2);
+	lb_write_number(&w, h->shared_count, 2);
 	for (uint32_t i = 0; i < h->shared_count; i++)
-		hello_encode(&at, h->shared[i], 4);
-	return (size_t)(at - bytes);
+		lb_write_number(&w, h->shared[i], 4);
+	return w.len;
 }
 
 /* Reads both lists; the first count is in <h> already. */
-static bool hello_read_lists(struct lb_hello *h, const uint8_t *at, const uint8_t *end)
+static bool hello_read_lists(struct lb_hello *h, struct lb_reader r)
 {
-	if (h->ifaces_count > LB_PASSING_NETWORKS || (size_t)(end - at) < 8 * h->ifaces_count + 2)
+	if (h->ifaces_count > LB_PASSING_NETWORKS)
 		return false;
 	for (uint32_t i = 0; i < h->ifaces_count; i++) {
-		h->ifaces[i].mac = lb_mac_word_of(at);
+		lb_mac mac = {};
+
+		lb_read_bytes(&r, mac, sizeof(mac));
+		h->ifaces[i].mac = lb_mac_word_of(mac);
 		/* A switch would send a frame for a group address to many hosts. */
-		if (!h->ifaces[i].mac || at[0] & 1)
+		if (!h->ifaces[i].mac || mac[0] & 1)
 			return false;
-		at += sizeof(lb_mac);
-		h->ifaces[i].name = (uint16_t)hello_decode(&at, 2);
+		h->ifaces[i].name = (uint16_t)lb_read_number(&r, 2);
 	}
-	h->shared_count = (uint32_t)hello_decode(&at, 2);
-	if (h->shared_count > LB_PASSING_SHARED_MAX ||
-	    (size_t)(end - at) < sizeof(h->shared[0]) * h->shared_count)
+	h->shared_count = (uint32_t)lb_read_number(&r, 2);
+	if (h->shared_count > LB_PASSING_SHARED_MAX)
 		return false;
 	for (uint32_t i = 0; i < h->shared_count; i++) {
-		h->shared[i] = (uint32_t)hello_decode(&at, 4);
+		h->shared[i] = (uint32_t)lb_read_number(&r, 4);
 		if (i && h->shared[i] <= h->shared[i - 1])
 			return false;
 	}
-	return true;
+	return !r.bad;
 }
 
 int lb_hello_read(struct lb_hello *ret, const uint8_t *bytes, size_t len)
 {
-	const uint8_t *at = bytes;
+	struct lb_reader r = {bytes, len};
 	struct lb_hello h = {};
 
-	if (len && hello_decode(&at, 1) != FORMAT)
+	if (len && lb_read_number(&r, 1) != FORMAT)
 		return -EPROTONOSUPPORT;
-	if (len < HEAD_BYTES)
-		return -EBADMSG;
-	h.asks = hello_decode(&at, 1) & FLAG_ASKS;
-	h.version = hello_decode(&at, 8);
-	h.heard = hello_decode(&at, 8);
-	h.boot = hello_decode(&at, 8);
-	h.moves = (uint32_t)hello_decode(&at, 4);
-	h.reset_s = (uint32_t)hello_decode(&at, 4);
-	h.ifaces_count = (uint32_t)hello_decode(&at, 1);
-	if (!h.version || !hello_read_lists(&h, at, bytes + len))
+	h.asks = lb_read_number(&r, 1) & FLAG_ASKS;
+	h.version = lb_read_number(&r, 8);
+	h.heard = lb_read_number(&r, 8);
+	h.boot = lb_read_number(&r, 8);
+	h.moves = (uint32_t)lb_read_number(&r, 4);
+	h.reset_s = (uint32_t)lb_read_number(&r, 4);
+	h.ifaces_count = (uint32_t)lb_read_number(&r, 1);
+	if (!h.version || !hello_read_lists(&h, r))
 		return -EBADMSG;
 	*ret = h;
 	return 0;

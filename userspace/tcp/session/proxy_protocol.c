@@ -10,6 +10,7 @@
 
 #include <lb/proxy_header.h>
 
+#include "base/bytes.h"
 #include "base/cleanup.h"
 
 /* --- version 1: a line of text ---------------------------------------------------------------- */
@@ -131,23 +132,12 @@ _Static_assert(LB_PROXY_V2_HEAD + LB_PROXY_V2_IP6 + 3 + 255 + 3 + TEXT_MAX + 3 +
 		       LB_PROXY_PROTOCOL_OUT_MAX,
 	       "everything at once fits");
 
-static uint16_t proxy_get16(const uint8_t *p)
-{
-	return (uint16_t)(p[0] << 8 | p[1]);
-}
-
-static void proxy_put16(uint8_t *p, uint16_t v)
-{
-	p[0] = (uint8_t)(v >> 8);
-	p[1] = (uint8_t)v;
-}
-
 static struct lb_addr proxy_ip4_addr(const uint8_t *ip, const uint8_t *port)
 {
 	struct lb_addr a = {.in4.sin_family = AF_INET};
 
 	memcpy(&a.in4.sin_addr, ip, 4);
-	lb_addr_set_port(&a, proxy_get16(port));
+	lb_addr_set_port(&a, (uint16_t)lb_be_get(port, 2));
 	return a;
 }
 
@@ -156,7 +146,7 @@ static struct lb_addr proxy_ip6_addr(const uint8_t *ip, const uint8_t *port)
 	struct lb_addr a = {.in6.sin6_family = AF_INET6};
 
 	memcpy(&a.in6.sin6_addr, ip, 16);
-	lb_addr_set_port(&a, proxy_get16(port));
+	lb_addr_set_port(&a, (uint16_t)lb_be_get(port, 2));
 	return a;
 }
 
@@ -168,7 +158,7 @@ static bool proxy_are_tlvs(const uint8_t *p, size_t len)
 
 		if (len < 3)
 			return false;
-		size = 3u + proxy_get16(p + 1);
+		size = 3u + lb_be_get(p + 1, 2);
 		if (size > len)
 			return false;
 		p += size;
@@ -220,7 +210,7 @@ static int proxy_read_v2(const uint8_t *data, size_t len, struct lb_proxy_header
 		return -EPROTO;
 	if (len < LB_PROXY_V2_HEAD)
 		return 0;
-	size = LB_PROXY_V2_HEAD + proxy_get16(data + 14);
+	size = LB_PROXY_V2_HEAD + lb_be_get(data + 14, 2);
 	if (size > LB_PROXY_PROTOCOL_IN_MAX)
 		return -EPROTO;
 	if (len < size)
@@ -284,7 +274,7 @@ static size_t proxy_write_v1(const struct lb_proxy_header *h, uint8_t *buf)
 static uint8_t *proxy_put_tlv(uint8_t *at, uint8_t type, const void *data, size_t len)
 {
 	*at = type;
-	proxy_put16(at + 1, (uint16_t)len);
+	lb_be_put(at + 1, (uint16_t)len, 2);
 	memcpy(at + 3, data, len);
 	return at + 3 + len;
 }
@@ -313,7 +303,7 @@ static uint8_t *proxy_put_tls(uint8_t *at, const struct lb_proxy_tls *tls)
 	at = proxy_put_text(at, TLV_SSL_CN, tls->name);
 	at = proxy_put_text(at, TLV_SSL_CIPHER, tls->cipher);
 	*ssl = TLV_SSL;
-	proxy_put16(ssl + 1, (uint16_t)(at - body));
+	lb_be_put(ssl + 1, (uint16_t)(at - body), 2);
 	return at;
 }
 
@@ -331,7 +321,7 @@ static size_t proxy_write_v2(const struct lb_proxy_header *h, uint8_t *buf)
 		buf[13] = V2_UNSPEC;
 	if (h->tls)
 		size = (size_t)(proxy_put_tls(body + size, h->tls) - body);
-	proxy_put16(buf + 14, (uint16_t)size);
+	lb_be_put(buf + 14, (uint16_t)size, 2);
 	return LB_PROXY_V2_HEAD + size;
 }
 

@@ -12,6 +12,7 @@
 
 #include <lb/proxy_header.h>
 
+#include "base/bytes.h"
 #include "base/cleanup.h"
 
 #define FORMAT_VERSION 1u
@@ -36,22 +37,16 @@ enum {
 };
 
 struct walk {
-	const uint8_t *in; /* NULL: it writes */
-	uint8_t *out;
-	size_t at, size;
-	bool bad;
+	struct lb_reader in; /* without bytes: the walk writes */
+	struct lb_writer out;
 };
 
 static void format_bytes(struct walk *w, void *bytes, size_t n)
 {
-	w->bad |= n > w->size - w->at;
-	if (w->bad)
-		return;
-	if (w->in)
-		memcpy(bytes, w->in + w->at, n);
-	else
-		memcpy(w->out + w->at, bytes, n);
-	w->at += n;
+	if (w->in.at)
+		lb_read_bytes(&w->in, bytes, n);
+	else if (!w->in.bad)
+		lb_write_bytes(&w->out, bytes, n);
 }
 
 /* Writes <value> as <n> bytes and returns it, or returns the value that it reads. */
@@ -59,13 +54,9 @@ static uint64_t format_number(struct walk *w, uint64_t value, size_t n)
 {
 	uint8_t bytes[8];
 
-	for (size_t i = 0; i < n; i++)
-		bytes[i] = (uint8_t)(value >> 8 * (n - 1 - i));
+	lb_be_put(bytes, value, n);
 	format_bytes(w, bytes, n);
-	value = 0;
-	for (size_t i = 0; i < n; i++)
-		value = value << 8 | bytes[i];
-	return value;
+	return lb_be_get(bytes, n);
 }
 
 #define FORMAT(w, member) ((member) = (__typeof__(member))format_number(w, member, sizeof(member)))
@@ -115,7 +106,7 @@ static void format_header(struct walk *w, struct lb_tcp_copy *c)
 	FORMAT(w, h->sends);
 	FORMAT(w, h->narrow);
 	FORMAT(w, h->backend_first);
-	w->bad |= !h->len || h->len > LB_PROXY_TEXT_MAX;
+	w->in.bad |= !h->len || h->len > LB_PROXY_TEXT_MAX;
 }
 
 static void format_record(struct walk *w, struct lb_tcp_copy *c)
@@ -133,13 +124,13 @@ static void format_record(struct walk *w, struct lb_tcp_copy *c)
 	FORMAT(w, c->g.tries);
 	client->flags |= (uint32_t)FORMAT(w, why) << LB_GRAFT_WHY_SHIFT;
 	if (FORMAT(w, client->start.named_version)) {
-		w->bad |= client->start.named_version != 4 && client->start.named_version != 6;
+		w->in.bad |= client->start.named_version != 4 && client->start.named_version != 6;
 		format_bytes(w, c->g.client, client->start.named_version == 6 ? 16 : 4);
 		format_bytes(w, &client->start.named_port, sizeof(lb_port));
 	}
 	FORMAT(w, sni);
 	format_bytes(w, c->sni, sni);
-	w->bad |= strlen(c->sni) != sni;
+	w->in.bad |= strlen(c->sni) != sni;
 }
 
 static void format_failed_try(struct walk *w, struct lb_failed_try *t)
@@ -149,7 +140,7 @@ static void format_failed_try(struct walk *w, struct lb_failed_try *t)
 	uint16_t port = lb_addr_port(&t->addr);
 
 	t->addr.sa.sa_family = FORMAT(w, version) == 6 ? AF_INET6 : AF_INET;
-	w->bad |= version != 4 && version != 6;
+	w->in.bad |= version != 4 && version != 6;
 	if (version == 6)
 		format_bytes(w, &t->addr.in6.sin6_addr, sizeof(t->addr.in6.sin6_addr));
 	else
@@ -163,8 +154,8 @@ static void format_failed(struct walk *w, struct lb_failed_tries *failed)
 {
 	FORMAT(w, failed->more);
 	failed->count = (uint32_t)format_number(w, failed->count, 1);
-	w->bad |= failed->count > LB_FAILED_TRIES_MAX;
-	for (uint32_t i = 0; i < failed->count && !w->bad; i++)
+	w->in.bad |= failed->count > LB_FAILED_TRIES_MAX;
+	for (uint32_t i = 0; i < failed->count && !w->in.bad; i++)
 		format_failed_try(w, &failed->all[i]);
 }
 
@@ -177,7 +168,7 @@ static void format_flow(struct walk *w, struct lb_tcp_copy *c)
 			(c->client_sent_last ? CLIENT_SENT_LAST : 0) |
 			(c->may_hide_fin[0] | c->may_hide_fin[1] << 1) * MAY_HIDE_FIN;
 
-	w->bad |= format_number(w, FORMAT_VERSION, 1) != FORMAT_VERSION;
+	w->in.bad |= format_number(w, FORMAT_VERSION, 1) != FORMAT_VERSION;
 	FORMAT(w, flags);
 	c->answered = flags & IS_ANSWERED;
 	c->client_sent_last = flags & CLIENT_SENT_LAST;
@@ -233,15 +224,15 @@ static void format_fit_failed(struct lb_failed_tries *failed, size_t room)
 
 void lb_tcp_copy_encode(const struct lb_tcp_copy *c, struct lb_copy *ret)
 {
-	struct walk w = {.out = ret->bytes, .size = sizeof(ret->bytes)};
+	struct walk w = {.out = {ret->bytes, sizeof(ret->bytes)}};
 	struct lb_tcp_copy walked = *c;
 
 	ret->kind = LB_COPY_TCP;
 	lb_tcp_copy_key(&c->g, &ret->key, ret->source);
 	format_flow(&w, &walked);
-	format_fit_failed(&walked.failed, w.size - w.at);
+	format_fit_failed(&walked.failed, w.out.size - w.out.len);
 	format_failed(&w, &walked.failed);
-	ret->len = (uint16_t)w.at;
+	ret->len = (uint16_t)w.out.len;
 }
 
 /* --- reading ---------------------------------------------------------------------------------- */
@@ -292,7 +283,7 @@ static bool format_is_flow(const struct lb_tcp_copy *c)
 
 int lb_tcp_copy_decode(const struct lb_copy *copy, struct lb_tcp_copy *ret)
 {
-	struct walk w = {.in = copy->bytes, .size = copy->len};
+	struct walk w = {.in = {copy->bytes, copy->len}};
 	struct lb_tcp_copy c = {};
 
 	if (copy->kind != LB_COPY_TCP || !copy->id || copy->len > sizeof(copy->bytes) ||
@@ -300,7 +291,7 @@ int lb_tcp_copy_decode(const struct lb_copy *copy, struct lb_tcp_copy *ret)
 		return -EPROTO;
 	format_flow(&w, &c);
 	format_failed(&w, &c.failed);
-	if (w.bad || !format_is_flow(&c))
+	if (w.in.bad || !format_is_flow(&c))
 		return -EPROTO;
 	for (unsigned int i = 0; i < 2; i++) {
 		struct lb_graft_leg *leg = &c.g.leg[i];

@@ -9,6 +9,8 @@
 
 #include <lb/flow.h>
 
+#include "base/bytes.h"
+
 #define FORMAT 1u
 
 #define FLAG_ANSWERED 0x01u
@@ -53,13 +55,7 @@ static unsigned int record_first_word(const lb_mapped_ip source)
 
 /* --- writing ---------------------------------------------------------------------------------- */
 
-static void record_put(struct lb_copy *c, uint32_t value, unsigned int bytes)
-{
-	while (bytes--)
-		c->bytes[c->len++] = (uint8_t)(value >> 8 * bytes);
-}
-
-static void record_put_number(struct lb_copy *c, uint64_t value, uint64_t max)
+static void record_put_number(struct lb_writer *w, uint64_t value, uint64_t max)
 {
 	unsigned int shift = 0;
 
@@ -67,93 +63,79 @@ static void record_put_number(struct lb_copy *c, uint64_t value, uint64_t max)
 	while (value >> shift >= NUMBER_MORE)
 		shift += NUMBER_BITS;
 	for (; shift; shift -= NUMBER_BITS)
-		record_put(c, (uint8_t)(value >> shift) | NUMBER_MORE, 1);
-	record_put(c, value % NUMBER_MORE, 1);
+		lb_write_number(w, (uint8_t)(value >> shift) | NUMBER_MORE, 1);
+	lb_write_number(w, value % NUMBER_MORE, 1);
 }
 
-static void record_put_traffic(struct lb_copy *c, struct lb_udp_traffic t)
+static void record_put_traffic(struct lb_writer *w, struct lb_udp_traffic t)
 {
-	record_put_number(c, t.bytes, LB_UDP_RECORD_COUNT_MAX);
-	record_put_number(c, t.datagrams, LB_UDP_RECORD_COUNT_MAX);
+	record_put_number(w, t.bytes, LB_UDP_RECORD_COUNT_MAX);
+	record_put_number(w, t.datagrams, LB_UDP_RECORD_COUNT_MAX);
 }
 
 void lb_udp_record_write(const struct lb_udp_record *r, struct lb_copy *ret)
 {
 	const struct lb_udp_key *backend = &r->key[LB_LEG_BACKEND];
+	struct lb_writer w = {ret->bytes, sizeof(ret->bytes)};
 
 	ret->id = lb_udp_record_id(&r->key[LB_LEG_CLIENT], r->stamp);
 	ret->kind = LB_COPY_UDP;
 	ret->key = lb_udp_record_key(&r->key[LB_LEG_CLIENT]);
 	memcpy(ret->source, backend->own, sizeof(ret->source));
-	ret->len = 0;
-	record_put(ret, FORMAT, 1);
-	record_put(ret,
-		   r->is_answered * FLAG_ANSWERED | r->was_prepared * FLAG_PREPARED |
-			   r->is_helped * FLAG_HELPED,
-		   1);
-	record_put(ret, r->stamp, 4);
-	record_put(ret, r->writer, 4);
-	record_put(ret, r->rule, 4);
-	record_put(ret, r->backend_hash, 4);
-	record_put(ret, ntohs(backend->own_port), 2);
-	record_put(ret, ntohs(backend->peer_port), 2);
+	lb_write_number(&w, FORMAT, 1);
+	lb_write_number(&w,
+			r->is_answered * FLAG_ANSWERED | r->was_prepared * FLAG_PREPARED |
+				r->is_helped * FLAG_HELPED,
+			1);
+	lb_write_number(&w, r->stamp, 4);
+	lb_write_number(&w, r->writer, 4);
+	lb_write_number(&w, r->rule, 4);
+	lb_write_number(&w, r->backend_hash, 4);
+	lb_write_number(&w, ntohs(backend->own_port), 2);
+	lb_write_number(&w, ntohs(backend->peer_port), 2);
 	for (unsigned int i = record_first_word(backend->own); i < 4; i++)
-		record_put(ret, ntohl(backend->peer[i]), 4);
-	record_put_number(ret, r->age_us, LB_UDP_RECORD_US_MAX);
-	record_put_number(ret, r->first_answer_us, LB_UDP_RECORD_US_MAX);
+		lb_write_number(&w, ntohl(backend->peer[i]), 4);
+	record_put_number(&w, r->age_us, LB_UDP_RECORD_US_MAX);
+	record_put_number(&w, r->first_answer_us, LB_UDP_RECORD_US_MAX);
 	for (unsigned int d = 0; d < 2; d++) {
-		record_put_number(ret, r->leg[d].silent_us, LB_UDP_RECORD_US_MAX);
-		record_put_traffic(ret, r->leg[d].all);
-		record_put_traffic(ret, r->leg[d].known);
+		record_put_number(&w, r->leg[d].silent_us, LB_UDP_RECORD_US_MAX);
+		record_put_traffic(&w, r->leg[d].all);
+		record_put_traffic(&w, r->leg[d].known);
 	}
+	ret->len = (uint16_t)w.len;
 }
 
 /* --- reading ---------------------------------------------------------------------------------- */
 
-struct record_reader {
-	const uint8_t *at, *end;
-	bool bad; /* a value was too large, or beyond <end> */
-};
-
-static uint32_t record_take(struct record_reader *in, unsigned int bytes)
-{
-	uint32_t value = 0;
-
-	in->bad |= (size_t)(in->end - in->at) < bytes;
-	while (!in->bad && bytes--)
-		value = value << 8 | *in->at++;
-	return value;
-}
-
-static uint64_t record_take_number(struct record_reader *in, uint64_t max)
+static uint64_t record_take_number(struct lb_reader *in, uint64_t max)
 {
 	uint64_t value = 0;
 	uint32_t byte;
 
 	do {
 		in->bad |= value > max >> NUMBER_BITS;
-		byte = record_take(in, 1);
+		byte = (uint32_t)lb_read_number(in, 1);
 		value = value << NUMBER_BITS | byte % NUMBER_MORE;
 	} while (byte & NUMBER_MORE);
 	in->bad |= value > max;
 	return value;
 }
 
-static void record_take_traffic(struct record_reader *in, struct lb_udp_traffic *ret)
+static void record_take_traffic(struct lb_reader *in, struct lb_udp_traffic *ret)
 {
 	ret->bytes = record_take_number(in, LB_UDP_RECORD_COUNT_MAX);
 	ret->datagrams = record_take_number(in, LB_UDP_RECORD_COUNT_MAX);
 }
 
-static void record_take_backend(struct record_reader *in, const lb_mapped_ip source,
+static void record_take_backend(struct lb_reader *in, const lb_mapped_ip source,
 				struct lb_udp_key *ret)
 {
 	memcpy(ret->own, source, sizeof(ret->own));
-	ret->own_port = htons((uint16_t)record_take(in, 2));
-	ret->peer_port = htons((uint16_t)record_take(in, 2));
+	ret->own_port = htons((uint16_t)lb_read_number(in, 2));
+	ret->peer_port = htons((uint16_t)lb_read_number(in, 2));
 	lb_ip_map(ret->peer, 0);
 	for (unsigned int i = record_first_word(source); i < 4; i++)
-		ret->peer[i] = htonl(record_take(in, 4));
+		ret->peer[i] = htonl((uint32_t)lb_read_number(in, 4));
 }
 
 static bool record_is_any(const lb_mapped_ip addr)
@@ -181,22 +163,21 @@ static bool record_is_sound(const struct lb_udp_record *r)
 
 int lb_udp_record_read(const struct lb_copy *copy, struct lb_udp_record *ret)
 {
-	struct record_reader in = {copy->bytes, copy->bytes + MIN(copy->len, LB_COPY_BYTES_MAX),
-				   false};
+	struct lb_reader in = {copy->bytes, MIN(copy->len, LB_COPY_BYTES_MAX)};
 	struct lb_udp_record r = {.key[LB_LEG_CLIENT] = lb_udp_record_client(&copy->key)};
 	uint32_t flags;
 
 	if (copy->kind != LB_COPY_UDP || copy->key.protocol != IPPROTO_UDP ||
-	    record_take(&in, 1) != FORMAT)
+	    lb_read_number(&in, 1) != FORMAT)
 		return -EPROTO;
-	flags = record_take(&in, 1);
+	flags = (uint32_t)lb_read_number(&in, 1);
 	r.is_answered = flags & FLAG_ANSWERED;
 	r.was_prepared = flags & FLAG_PREPARED;
 	r.is_helped = flags & FLAG_HELPED;
-	r.stamp = record_take(&in, 4);
-	r.writer = record_take(&in, 4);
-	r.rule = record_take(&in, 4);
-	r.backend_hash = record_take(&in, 4);
+	r.stamp = (uint32_t)lb_read_number(&in, 4);
+	r.writer = (uint32_t)lb_read_number(&in, 4);
+	r.rule = (uint32_t)lb_read_number(&in, 4);
+	r.backend_hash = (uint32_t)lb_read_number(&in, 4);
 	record_take_backend(&in, copy->source, &r.key[LB_LEG_BACKEND]);
 	r.age_us = record_take_number(&in, LB_UDP_RECORD_US_MAX);
 	r.first_answer_us = record_take_number(&in, LB_UDP_RECORD_US_MAX);

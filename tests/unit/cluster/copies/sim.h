@@ -191,7 +191,6 @@ static inline void sim_describe(const struct sim_node *n, uint32_t flow, uint64_
 				struct lb_copy *ret)
 {
 	const struct sim_flow *f = &n->sim->flows[flow];
-	uint8_t *at = ret->bytes;
 
 	ret->id = flow + 1;
 	ret->kind = f->kind;
@@ -199,17 +198,16 @@ static inline void sim_describe(const struct sim_node *n, uint32_t flow, uint64_
 	sim_address(ret->source, f->source);
 	ret->taken_ns = (int64_t)ms * SIM_NS + n->clock_ns;
 	ret->len = (uint16_t)(150 + flow % 100);
-	lb_copy_put_number(&at, ms - f->born_ms, 8);
-	memset(at, (int)flow, ret->len - 8u);
+	lb_be_put(ret->bytes, ms - f->born_ms, 8);
+	memset(ret->bytes + 8, (int)flow, ret->len - 8u);
 }
 
 /* Each hop may make a copy look younger by its time on the wire. */
 static inline void sim_verify(const struct sim_node *n, const struct lb_copy *copy)
 {
 	uint32_t flow = (uint32_t)copy->id - 1;
-	const uint8_t *at = copy->bytes;
 	int64_t born_ms =
-		(copy->taken_ns - n->clock_ns) / SIM_NS - (int64_t)lb_copy_take_number(&at, 8);
+		(copy->taken_ns - n->clock_ns) / SIM_NS - (int64_t)lb_be_get(copy->bytes, 8);
 	int64_t error_ms = born_ms - (int64_t)n->sim->flows[flow].born_ms;
 	struct lb_copy right;
 
@@ -218,7 +216,7 @@ static inline void sim_verify(const struct sim_node *n, const struct lb_copy *co
 	assert_int_equal(copy->kind, right.kind);
 	assert_memory_equal(&copy->key, &right.key, sizeof(right.key));
 	assert_memory_equal(copy->source, right.source, sizeof(right.source));
-	assert_int_equal(memcmp(at, right.bytes + 8, right.len - 8u), 0);
+	assert_int_equal(memcmp(copy->bytes + 8, right.bytes + 8, right.len - 8u), 0);
 	sim_check(n->sim, error_ms >= -1 && error_ms < 200, "the age of flow %u is off by %lld ms",
 		  flow, (long long)error_ms);
 }
