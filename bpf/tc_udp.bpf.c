@@ -4,13 +4,11 @@
  * include/lb/udp_offload.h says when it may.
  *
  * The program must never drop a datagram. It decides before its first change, and a datagram that
- * it leaves to the stack is as it came, and not counted in its flow. It drops only its own copies:
- * see udp/ticket.h.
+ * it leaves to the stack is as it came, and not counted in its flow.
  */
 #include <linux/if_packet.h>
 
 #include "nat/maps.h"
-#include "udp/begin.h"
 #include "udp/flow.h"
 #include "udp/mtu.h"
 #include "udp/route.h"
@@ -75,34 +73,16 @@ int tc_udp(struct __sk_buff *skb)
 	const struct lb_udp_meta *meta = udp_element_of(&lb_udp_meta, 0);
 	struct lb_udp_shared *shared = udp_element_of(&lb_udp_shared, 0);
 	struct udp_found found = {};
-	bool is_copy = skb->tc_index == UDP_COPY;
 	struct udp_packet p = {};
 
 	if (!meta || !shared || skb->pkt_type != PACKET_HOST ||
 	    !udp_read(skb, skb->protocol == bpf_htons(ETH_P_IPV6), &p))
 		return TC_ACT_UNSPEC;
 	p.hash = lb_udp_hash(&p.key, meta->secret);
-	if (is_copy && !udp_has_ticket(&p))
-		return TC_ACT_UNSPEC;
-	if (is_copy && !udp_take_ticket(skb, &p)) {
-		udp_note_stray(shared, &p); /* for the original */
-		return TC_ACT_SHOT;
-	}
-	if ((is_copy && udp_begin(&p, meta->buckets, &found)) ||
-	    udp_find(&p.key, p.hash, meta->buckets, 0, &found) ||
+	if (udp_find(&p.key, p.hash, meta->buckets, 0, &found) ||
 	    udp_find(&p.key, p.hash, meta->buckets, 1, &found))
 		return udp_on_flow(skb, &p, &found, meta->epoch, shared);
-	if (udp_hop_limit(shared, &p) && udp_ask_stack(skb, &p, meta->epoch))
-		return TC_ACT_UNSPEC;
 	return udp_on_miss(&p, shared);
-}
-
-/* The filter of a listener whose rule has a stock. Returns how many bytes the socket gets. */
-SEC("socket")
-int tc_udp_witness(struct __sk_buff *skb)
-{
-	/* A copy whose ticket is lost must not double its datagram. */
-	return skb->tc_index == UDP_COPY || udp_stamp_ticket(skb) ? 0 : -1;
 }
 
 SEC("tc")

@@ -4,7 +4,7 @@
  * it. Counting and rewriting are those of tc_udp.
  *
  * The program must never drop a datagram, or change or count one that it passes. So only tc_udp
- * begins flows, notes strays and counts what waits at a gate.
+ * notes strays and counts what waits at a gate.
  */
 #define HOOK_XDP
 #define UDP_STEP static __always_inline

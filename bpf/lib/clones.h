@@ -11,7 +11,8 @@
 #define NAT_REMINDER 0x4c35 /* tc_nat_remind */
 #define COOKIE_COPY  0x4c39 /* graft/cookie_tc.h */
 #define GRAFT_ONWARD 0x4c3a /* graft/send.h; no clone, but the packet itself */
-#define UDP_COPY     0x4c56 /* udp/ticket.h */
-#define UDP_ADMITTED 0x4c57 /* the same copy, after it has taken its ticket */
+/* The tc_udp of a release with `nat` for UDP makes these. It runs until a takeover commits. */
+#define UDP_COPY     0x4c56
+#define UDP_ADMITTED 0x4c57 /* the same copy, after the stack has admitted its original */
 
 #endif

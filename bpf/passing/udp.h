@@ -31,7 +31,7 @@ struct {
 } lb_filter SEC(".maps");
 
 /*
- * Whether tc_udp has made this datagram as a copy of another (udp/ticket.h). The original has come
+ * Whether tc_udp has made this datagram as a copy of another (lib/clones.h). The original has come
  * first, so it is decided already that the client is this node's.
  */
 static __always_inline bool passing_udp_is_copy(const struct __sk_buff *skb)

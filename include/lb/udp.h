@@ -113,7 +113,7 @@ enum lb_udp_stage {
 	LB_UDP_OPEN,
 	LB_UDP_ANSWERED,
 	LB_UDP_RESTING,
-	/* These two have a port and no client: see lb/udp_stock.h. */
+	/* A release with the path `nat` leaves these, without a client. Adoption frees them. */
 	LB_UDP_PREPARED,
 	LB_UDP_CLAIMED,
 };
@@ -176,7 +176,7 @@ struct lb_udp_flow {
 	__u64 counted_datagrams[2];
 	__u32 scope;         /* the interface of a link-local client */
 	__u32 from_client;   /* 1: leg 1 has the client's address as its own (`source: client`) */
-	__u32 was_prepared;  /* 1: the program has begun the flow */
+	__u32 was_prepared;  /* 1: an earlier release has begun it on the path `nat` */
 	lb_port socket_port; /* 0, or the socket's port where leg 1 has the client's: lb/steer.h */
 	__u16 has_header;    /* 1: the last question has left with a PROXY header */
 	__u32 backend_hash;  /* lb_hash_name() of the backend's `addr` in lb.yaml; 0: unknown */

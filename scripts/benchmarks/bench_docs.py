@@ -97,7 +97,7 @@ PARTS = {
         Figure("Gbit/s", "paths-download1", "rate", 1),
         Figure("CPU per GB, s", "paths-download1", "cpu", 2),
         Figure("median latency, µs", "paths-latency", "p50")), 5, 5),
-    "udp": Part(bench.PLAIN, ("direct", "masquerade", "nginx", "relay", "graft", "auto"), (
+    "udp": Part(bench.PLAIN, ("direct", "masquerade", "nginx", "relay", "auto"), (
         Figure("kept sockets, answers/s", "udp-kept", "rate"),
         Figure("new ports, answers/s", "udp-new", "rate")), 5, 5),
     "memory": Part(bench.PLAIN, ("haproxy30", "nginx", "relay", "sockmap", "graft", "auto"), (

@@ -71,7 +71,7 @@ class Comparison:
 
 HEADLINE = ("auto", "haproxy30", "direct")
 EVERY_PATH = ("auto", "haproxy30", "nginx", "direct", "relay", "sockmap", "graft")
-UDP_PATHS = ("auto", "direct", "masquerade", "nginx", "relay", "graft")
+UDP_PATHS = ("auto", "direct", "masquerade", "nginx", "relay")
 COMPARISONS = {
     "firewall-keepalive": Comparison(True, "keepalive", HEADLINE, 0.5, 1),
     "firewall-connections": Comparison(True, "connections", HEADLINE, 0.3, 3,

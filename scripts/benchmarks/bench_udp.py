@@ -61,7 +61,7 @@ class Dns:
         self.title, self.logs = title, logs
 
     def prime(self, net: Net, peer: Peer) -> None:
-        """A slice begins without leases or prepared flows, and pays for them."""
+        """UDP has no leases that a slice would need."""
 
     def ask(self, net: Net, servers: tuple[str, ...], seconds: float) -> Figures:
         """Returns the `count` of answers, their `seconds`, `lost` questions and `errors`."""

@@ -6,7 +6,6 @@
 
 #include "base/cleanup.h"
 #include "kernel/object.h"
-#include "rule/limits/acl.h"
 
 /* What a socket would send for it. */
 static struct frame_bytes to(unsigned int leg, size_t payload)
@@ -341,130 +340,12 @@ static void the_next_program_adopts_the_pinned_table_until_it_is_removed(void **
 	assert_int_equal(lb_udp_program_find(grafts, fds), -ENOENT);
 }
 
-/* --- flows that begin in the kernel ----------------------------------------------------------- */
-
-static int open_tickets(void)
-{
-	uint32_t ids[8];
-	struct bpf_prog_info info = {.nr_map_ids = LB_ARRAY_SIZE(ids), .map_ids = (uintptr_t)ids};
-
-	assert_int_equal(bpf_obj_get_info_by_fd(lb_udp_program_witness_fd(program), &info,
-						&(uint32_t){sizeof(info)}),
-			 0);
-	for (uint32_t i = 0; i < info.nr_map_ids && i < LB_ARRAY_SIZE(ids); i++) {
-		int fd = bpf_map_get_fd_by_id(ids[i]);
-
-		if (!strcmp(lb_map_info(fd).name, "lb_udp_tickets"))
-			return fd;
-		close(fd);
-	}
-	return -1;
-}
-
-/* Whether the client's datagram gets a ticket. It goes up unchanged in any case. */
-static bool gets_ticket(void)
-{
-	LB_AUTO_CLOSE int fd = open_tickets();
-	const struct bpf_map_info info = lb_map_info(fd);
-	LB_AUTO_FREE uint32_t *keys = calloc(info.max_entries, sizeof(*keys));
-	LB_AUTO_FREE uint8_t *values = calloc(info.max_entries, info.value_size);
-	uint32_t count = info.max_entries, next;
-	uint8_t any = 0;
-
-	for (uint32_t i = 0; i < count; i++)
-		keys[i] = i;
-	assert_int_equal(bpf_map_update_batch(fd, keys, values, &count, NULL), 0);
-	expect_pass(from(0, 10));
-	(void)bpf_map_lookup_batch(fd, NULL, &next, keys, values, &count, NULL);
-	assert_int_equal(count, info.max_entries);
-	for (size_t i = 0; i < (size_t)count * info.value_size; i++)
-		any |= values[i];
-	return any;
-}
-
-/* Turns the open flow into the only entry of a stock. */
-static struct lb_udp_stock *prepare_flow(void)
-{
-	struct lb_udp_stock *stock = &lb_udp_program_stocks(program)[LB_UDP_STOCKS - 1];
-	struct lb_udp_address address = {.port = flow->side[0].key.own_port};
-
-	lb_udp_table_unlink(&table, 0, ENTRY);
-	lb_udp_set_stage(flow, LB_UDP_PREPARED);
-	memset(stock, 0, sizeof(*stock));
-	stock->head = UINT32_MAX;
-	stock->turns[LB_UDP_STOCK_TURNS - 1] =
-		(struct lb_udp_turn){flow->state | ENTRY, UINT64_MAX};
-	memcpy(address.addr, owns[0].addr, sizeof(address.addr));
-	assert_int_equal(lb_udp_program_serve(program, &address,
-					      &(struct lb_udp_served){1, LB_UDP_STOCKS - 1, 0}),
-			 0);
-	return stock;
-}
-
-#define EXPECT_NO_TICKET_WITH(word, value)    \
-	do {                                  \
-		typeof(word) before = (word); \
-                                              \
-		(word) = (value);             \
-		assert_false(gets_ticket());  \
-		(word) = before;              \
-	} while (0)
-
-static void only_a_datagram_that_fits_the_next_turn_gets_a_ticket(void **state)
-{
-	EACH_FAMILY(1)
-	{
-		struct lb_udp_stock *stock = prepare_flow();
-
-		EXPECT_NO_TICKET_WITH(stock->closed, 1);
-		EXPECT_NO_TICKET_WITH(stock->tail, stock->head);
-		EXPECT_NO_TICKET_WITH(stock->turns[LB_UDP_STOCK_TURNS - 1].entry, 0);
-		EXPECT_NO_TICKET_WITH(stock->turns[LB_UDP_STOCK_TURNS - 1].until_ns, 1);
-		EXPECT_NO_TICKET_WITH(table.meta->epoch, EPOCH + 1);
-		EXPECT_NO_TICKET_WITH(owns[0].port, 54);
-		EXPECT_NO_TICKET_WITH(peers[0].port, 0);
-		assert_true(gets_ticket());
-		assert_int_equal(stock->head, UINT32_MAX); /* nothing has stamped it */
-		set_route(1, (struct lb_nat_route){0});
-		assert_false(gets_ticket());
-	}
-}
-
 static void a_prepared_entry_takes_no_answer(void **state)
 {
 	EACH_FAMILY(1)
 	{
-		prepare_flow();
+		lb_udp_set_stage(flow, LB_UDP_PREPARED);
 		expect_pass(from(1, 10));
-	}
-}
-
-static void a_stock_searches_all_levels_of_its_access_list(void **state)
-{
-	EACH_FAMILY(1)
-	{
-		struct lb_udp_stock *stock = prepare_flow();
-		struct lb_prefix denied[127] = {};
-		struct lb_acl *acl = NULL;
-		const void *nodes;
-
-		for (size_t i = 0; i < LB_ARRAY_SIZE(denied); i++) {
-			peers[0].addr[15] = (uint8_t)(2 * i + 1);
-			denied[i].family = ipv6 ? AF_INET6 : AF_INET;
-			denied[i].bits = ipv6 ? 128 : 32;
-			memcpy(denied[i].bytes, peers[0].addr + (ipv6 ? 0 : 12), ipv6 ? 16 : 4);
-		}
-		assert_int_equal(lb_acl_new(&acl, NULL, 0, denied, LB_ARRAY_SIZE(denied)), 0);
-		nodes = lb_acl_v4_nodes(acl, &stock->v4_nodes);
-		memcpy(stock->v4, nodes, stock->v4_nodes * sizeof(*stock->v4));
-		nodes = lb_acl_v6_nodes(acl, &stock->v6_nodes);
-		memcpy(stock->v6, nodes, stock->v6_nodes * sizeof(*stock->v6));
-		lb_acl_free(&acl);
-		for (uint8_t host = 0; host < 250; host += 3) {
-			peers[0].addr[15] = host;
-			set_route(0, (struct lb_nat_route){LO, LB_GRAFT_HOP_PEER, MTU, 0});
-			assert_int_equal(gets_ticket(), host % 2 == 0);
-		}
 	}
 }
 
@@ -500,9 +381,7 @@ int main(void)
 		cmocka_unit_test(an_answer_is_no_proof_for_the_way_to_a_bridge),
 		cmocka_unit_test(without_a_proof_questions_wait_for_an_answer),
 		cmocka_unit_test(the_last_answer_ends_the_flow_and_is_reported),
-		cmocka_unit_test(only_a_datagram_that_fits_the_next_turn_gets_a_ticket),
 		cmocka_unit_test(a_prepared_entry_takes_no_answer),
-		cmocka_unit_test(a_stock_searches_all_levels_of_its_access_list),
 		cmocka_unit_test(the_next_program_adopts_the_pinned_table_until_it_is_removed),
 	};
 

@@ -99,9 +99,9 @@ def test_selected_jobs_have_their_rows_with_the_share_on_nat_and_are_not_publish
 
 
 def dns_results(key):
-    rates = {"direct": 100, "masquerade": 80, "nginx": 50, "relay": 45, "graft": 70, "auto": 90}
+    rates = {"direct": 100, "masquerade": 80, "nginx": 50, "relay": 45, "auto": 90}
     rounds = [{path: {"rate": rate, "lost": 2 * (path == "nginx")} for path, rate in rates.items()}]
-    return {key: [bench_turns.Setup(rounds * 6, {"auto": {"nat": 99, "graft": 1}}, {}, 0, 0, 0)]}
+    return {key: [bench_turns.Setup(rounds * 6, {"auto": {"graft": 99, "relay": 1}}, {}, 0, 0, 0)]}
 
 
 def test_udp_has_goals_for_the_kernel_and_for_sockets():
@@ -116,7 +116,7 @@ def test_udp_has_goals_for_the_kernel_and_for_sockets():
 def test_the_table_of_udp_names_lost_answers_and_the_paths_of_flows():
     found = dns_results("udp-kept") | dns_results("udp-new")
     assert bench_docs.udp_remark(bench_docs.PARTS["udp"], found) == \
-        "Lost answers: nginx 24. Flows of `auto`: `nat` 99.00%, `graft` 1.00%.\n"
+        "Lost answers: nginx 24. Flows of `auto`: `graft` 99.00%, `relay` 1.00%.\n"
 
 
 def test_a_refused_question_is_an_error_and_no_answer():

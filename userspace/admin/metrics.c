@@ -174,7 +174,7 @@ static void metrics_paths(const struct view *v)
 		if (!lb_service_is_gone(v->service, p->rule->index))
 			lb_metric_sample(v->out, LB_METRIC_RULE_PATH, 1, metrics_name(p),
 					 lb_carrier_word(path.carrier), lb_why_word(path.why),
-					 lb_rule_path_is_chosen(p->rule, path) ? "yes" : "no");
+					 lb_rule_path_is_chosen(path) ? "yes" : "no");
 	}
 }
 

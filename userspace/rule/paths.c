@@ -27,6 +27,11 @@ enum lb_why lb_rule_why_not(const struct lb_rule_config *config, enum lb_carrier
 	return path > paths.asked ? LB_WHY_CONFIGURED : paths.obstacle[path];
 }
 
+enum lb_why lb_rule_why_udp_graft(const struct lb_rule_config *config)
+{
+	return config->acceleration == LB_ACCELERATION_GRAFT ? LB_WHY_CONFIGURED : LB_WHY_NONE;
+}
+
 bool lb_rule_suits_tcp_nat(const struct lb_rule_config *config)
 {
 	return !lb_config_is_udp(config) && lb_rule_why_not(config, LB_CARRIER_NAT) == LB_WHY_NONE;

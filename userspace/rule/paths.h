@@ -20,6 +20,8 @@ struct lb_paths {
 struct lb_paths lb_rule_paths(const struct lb_rule_config *config);
 /* Both members together: why the rule cannot take <path>. LB_WHY_NONE: it can. */
 enum lb_why lb_rule_why_not(const struct lb_rule_config *config, enum lb_carrier_id path);
+/* The reason that a UDP rule and its flows report on `graft`, which is UDP's fastest path. */
+enum lb_why lb_rule_why_udp_graft(const struct lb_rule_config *config);
 /* Whether the rule belongs to nat/, which begins TCP connections only. */
 bool lb_rule_suits_tcp_nat(const struct lb_rule_config *config);
 

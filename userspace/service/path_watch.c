@@ -209,7 +209,7 @@ void lb_path_watch_tell(struct lb_path_watch *w, const struct lb_service *s)
 			update->names[update->count] = s->rules[i].config->name;
 		update->count++;
 		/* The start has warned of paths that are not in service. */
-		update->bad |= r->has_told && !lb_rule_path_is_chosen(&s->rules[i], path);
+		update->bad |= r->has_told && !lb_rule_path_is_chosen(path);
 		r->has_told = true;
 		r->told = path;
 	}

@@ -47,8 +47,7 @@ static struct lb_rule_path path_of_udp(const struct lb_udp *udp, const struct lb
 		why = __atomic_load_n(&rule->nat_why_lately, __ATOMIC_RELAXED);
 	if (why)
 		return (struct lb_rule_path){LB_CARRIER_RELAY, why};
-	why = lb_udp_why_not_nat(udp, rule);
-	return (struct lb_rule_path){why ? LB_CARRIER_GRAFT : LB_CARRIER_NAT, why};
+	return (struct lb_rule_path){LB_CARRIER_GRAFT, lb_rule_why_udp_graft(rule->config)};
 }
 
 static struct lb_rule_path path_of_tcp(const struct lb_service *s, const struct lb_rule *rule)
@@ -103,16 +102,10 @@ enum lb_why lb_path_why_no_nat(const struct lb_service *s)
 	return why == LB_WHY_CONFIGURED && udp && !lb_udp_why_not_kernel(udp) ? LB_WHY_NONE : why;
 }
 
-bool lb_rule_path_is_chosen(const struct lb_rule *rule, struct lb_rule_path path)
+bool lb_rule_path_is_chosen(struct lb_rule_path path)
 {
-	/* Behind a stateful firewall, `graft` is the best that `auto` has for UDP. */
-	if (path.why == LB_WHY_CONNTRACK && lb_config_is_udp(rule->config))
-		return rule->config->acceleration == LB_ACCELERATION_AUTO;
-	if (path.why == LB_WHY_SOURCE && lb_config_is_udp(rule->config))
-		return true;
 	return path.why == LB_WHY_NONE || path.why == LB_WHY_CONFIGURED ||
 	       path.why == LB_WHY_FAMILY || path.why == LB_WHY_BACKENDS ||
 	       path.why == LB_WHY_BALANCE || path.why == LB_WHY_STICKY ||
-	       path.why == LB_WHY_STATEFUL || path.why == LB_WHY_FEW_FLOWS ||
 	       lb_schema_gives_why(&lb_schema_rule, path.why);
 }

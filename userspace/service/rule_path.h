@@ -14,7 +14,7 @@ struct lb_rule_path {
 	 * ones end there.
 	 */
 	enum lb_carrier_id carrier;
-	enum lb_why why; /* LB_WHY_NONE: <carrier> is `nat` */
+	enum lb_why why; /* LB_WHY_NONE: <carrier> is `nat`, or `graft` for UDP */
 };
 
 /* <rule> is not an SNI route. The service is held, or the caller is the main thread. */
@@ -24,10 +24,10 @@ struct lb_rule_path lb_rule_path(const struct lb_service *s, const struct lb_rul
 struct lb_rule_path lb_rule_path_across_families(const struct lb_service *s,
 						 const struct lb_rule *rule);
 
-/* Why `nat` is in service for neither TCP nor UDP. Any thread. */
+/* Why `acceleration: nat` is not in service. For UDP, `graft` serves it. Any thread. */
 enum lb_why lb_path_why_no_nat(const struct lb_service *s);
 
 /* Whether the rule's own settings allow no faster path, so that there is nothing to mend. */
-bool lb_rule_path_is_chosen(const struct lb_rule *rule, struct lb_rule_path path);
+bool lb_rule_path_is_chosen(struct lb_rule_path path);
 
 #endif

@@ -15,7 +15,6 @@
 #include "udp/client_port.h"
 #include "udp/copy/copy.h"
 #include "udp/evict.h"
-#include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
 #include "udp/range.h"
 #include "udp/shard.h"
@@ -316,17 +315,29 @@ void lb_udp_add_ports(struct lb_udp *u, const struct lb_udp_port_fd *ports, uint
 			lb_udp_ports_find(u->ports, p->number)->yielded = true;
 }
 
+/*
+ * A release with the path `nat` gives its listeners a socket filter, and a killed daemon leaves it
+ * on those that a service manager keeps. Without the filter, its program begins no further flow.
+ * Linux counts what the filter has taken as dropped, but that was no overflow.
+ */
+static void adopt_listeners(struct lb_udp *u, bool after_kill)
+{
+	lb_list_for_each (node, &u->common->listeners) {
+		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
+
+		if (after_kill)
+			(void)setsockopt(l->socket.fd, SOL_SOCKET, SO_DETACH_BPF, &(int){0},
+					 sizeof(int));
+		l->overflows = lb_udp_overflows_of(l->socket.fd);
+	}
+}
+
 void lb_udp_adopt(struct lb_udp *u, struct lb_udp_adoption *adoption)
 {
 	LB_AUTO(lb_udp_go_on) struct lb_udp *home = adopt_halt(u);
 	struct adopt a = {home, &u->opts.table, adoption, lb_clock_ns(), {{0}}};
 
-	/* What the earlier daemon's witness has taken from a listener was no overflow. */
-	lb_list_for_each (node, &u->common->listeners) {
-		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
-
-		l->overflows = lb_udp_overflows_of(l->socket.fd);
-	}
+	adopt_listeners(u, !adoption->orderly && a.table->meta->used);
 	if (!adoption->orderly)
 		adopt_repair(&a);
 	if (u->offload)
@@ -363,7 +374,6 @@ void lb_udp_pause(struct lb_udp *u)
 
 	lb_udp_close_flow_sockets(u, 0);
 	lb_udp_settle(u);
-	lb_udp_close_stocks(u);
 	lb_udp_for_each_shard (s, u)
 		s->paused = true;
 	lb_udp_ports_pause(u->ports, true);

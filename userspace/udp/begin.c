@@ -18,7 +18,6 @@
 #include "udp/copy/copy.h"
 #include "udp/evict.h"
 #include "udp/lane.h"
-#include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
 #include "udp/shard.h"
 
@@ -63,8 +62,7 @@ static bool begin_finds_room_elsewhere(struct begin *b, const struct lb_udp_key 
 	if (!q || q->listener->needs_home)
 		return false;
 	lb_udp_for_each_shard (s, b->udp) {
-		if (s != b->udp && lb_udp_lane_may_pass(q->lane, s) &&
-		    (lb_udp_evict_has_any(s, key) || lb_udp_has_stocks(s)))
+		if (s != b->udp && lb_udp_lane_may_pass(q->lane, s) && lb_udp_evict_has_any(s, key))
 			b->onward = s;
 	}
 	return b->onward;
@@ -117,8 +115,6 @@ static bool begin_select(struct begin *b)
 		ask.origin = begin_origin(b);
 	if (!ask.tried_count && b->client->question)
 		ask.selected = b->client->question->selected;
-	if (!ask.tried_count && !ask.selected)
-		ask.selected = lb_udp_take_turn(b->udp, rule);
 	b->backend = lb_select_take(rule->select, &ask, &full);
 	if (!b->backend && full)
 		return begin_refuse(b, LB_REASON_BACKEND_LIMIT);
@@ -186,8 +182,6 @@ static bool begin_draw_own_port(struct begin *b)
 		}
 		*key = begin_backend_key(b, &own);
 		b->entry->port = lb_udp_ports_draw(b->udp->ports, key, entry);
-		if (!b->entry->port && lb_udp_withdraw(b->udp))
-			b->entry->port = lb_udp_ports_draw(b->udp->ports, key, entry);
 		if (b->entry->port)
 			return true;
 		keys[i] = *key;
@@ -270,11 +264,7 @@ static struct lb_udp_key begin_key(const struct begin *b)
 
 struct lb_udp_entry *lb_udp_entry_find_room(struct lb_udp *u)
 {
-	struct lb_udp_entry *e = lb_udp_entry_take(u);
-
-	if (!e && lb_udp_withdraw(u))
-		e = lb_udp_entry_take(u);
-	return e ?: lb_udp_evict_for_entry(u);
+	return lb_udp_entry_take(u) ?: lb_udp_evict_for_entry(u);
 }
 
 /* Gives b->entry a backend and both keys. Its flow is not OPEN yet. */
@@ -367,13 +357,9 @@ static void begin_give_up(struct begin *b)
 /* Returns the client's open flow. One that may not go on is ended first. */
 static struct lb_udp_entry *begin_find(struct begin *b, const struct lb_udp_key *key)
 {
-	uint32_t entry = lb_udp_table_find(&b->udp->opts.table, LB_LEG_CLIENT, key);
-	struct lb_udp_entry *e = lb_udp_kept(b->udp, entry);
+	struct lb_udp_entry *e = lb_udp_find(b->udp, LB_LEG_CLIENT, key);
 	enum lb_reason reason = LB_REASON_DRAINED;
 
-	/* The kernel has begun a flow while the datagram was on its way. */
-	if (!e && entry != LB_UDP_NO_ENTRY && b->udp != b->udp->home)
-		b->onward = b->udp->home;
 	if (!e || (e->rule == b->rule && !lb_udp_lost_backend(e, &reason)))
 		return e;
 	lb_udp_end(e, reason, 0);
@@ -388,7 +374,7 @@ static bool begin_look(struct begin *b, struct lb_udp_entry **ret)
 	if (!b->rule->config->udp.per_datagram) {
 		*ret = begin_find(b, &b->client->key);
 		b->is_late = !*ret && lb_udp_is_forgotten(b->udp, &b->client->key);
-		return *ret || (!b->onward && !b->is_late && begin_is_allowed(b));
+		return *ret || (!b->is_late && begin_is_allowed(b));
 	}
 	if (b->udp != b->udp->home)
 		return begin_pass_on(b, b->udp->home);
@@ -432,10 +418,8 @@ struct lb_udp_entry *lb_udp_flow_for(struct lb_udp *u, struct lb_udp_client *c)
 		.tried = c->history ? &c->history->tried : &tried,
 		.reason = c->history ? LB_REASON_CONNECT_FAILED : LB_REASON_NO_BACKEND,
 	};
-	uint32_t *lock = lb_udp_lock_client(u, &c->key);
 	struct lb_udp_entry *e = begin_flow(&b, &c->history);
 
-	lb_udp_unlock_client(&lock);
 	c->onward = b.onward;
 	lb_tried_clear(&tried);
 	lb_udp_history_free(&c->history);
@@ -456,7 +440,6 @@ struct lb_udp_entry *lb_udp_move(struct lb_udp_entry *e)
 		.tried = &e->history->tried,
 		.slots = {.rule = e->rule, .sticky = e->sticky},
 	};
-	LB_AUTO(lb_udp_unlock_client) uint32_t *lock = lb_udp_lock_client(e->udp, &c.key);
 	struct lb_udp_flow *to;
 
 	lb_udp_evict_spare(e);

@@ -9,7 +9,6 @@
 #include <lb/flow.h>
 
 #include "base/cleanup.h"
-#include "udp/nat/prepare.h"
 #include "udp/shard.h"
 
 /* So long a question may wait for its answer. After that most clients ask again. */
@@ -82,7 +81,6 @@ void lb_udp_drain(struct lb_udp *u)
 
 	if (u->stop_ns)
 		return;
-	lb_udp_close_stocks(u);
 	lb_udp_for_each_shard (s, u)
 		s->stop_ns = lb_loop_now_ns(u->loop);
 	lb_udp_listeners_leave_group(u);

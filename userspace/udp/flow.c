@@ -8,7 +8,6 @@
 #include <lb/flow.h>
 
 #include "base/cleanup.h"
-#include "rule/paths.h"
 #include "udp/client_port.h"
 #include "udp/copy/copy.h"
 #include "udp/evict.h"
@@ -221,7 +220,7 @@ static void flow_record_end(const struct lb_udp_entry *e, uint64_t begin_ns, enu
 		.listener = &own,
 		.peer = &peer,
 		.carrier = e->carrier,
-		.why = lb_why_of_flow(e->why, e->nat_why),
+		.why = e->why,
 		.why_sockets = e->why,
 		.reason = reason,
 		.error = error,

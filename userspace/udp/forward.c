@@ -10,7 +10,6 @@
 #include "base/cleanup.h"
 #include "udp/client_port.h"
 #include "udp/copy/copy.h"
-#include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
 #include "udp/proxy_protocol.h"
 #include "udp/range.h"
@@ -647,8 +646,6 @@ void lb_udp_on_unsent(void *arg, uint64_t tag, const struct lb_udp_message *m, i
 	struct lb_udp *u = arg;
 	struct lb_udp_entry *e = forward_entry_of(u, tag);
 
-	if (e && e->rule)
-		lb_udp_revoke_lease(e);
 	if (e && !forward_is_passing(error) &&
 	    !(e->rule && lb_udp_park(e, LB_UDP_LOOK_AFTER_ERROR))) {
 		if (e->rule)

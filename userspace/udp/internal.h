@@ -10,7 +10,6 @@
  *   retry.c     a backend has refused a datagram
  *   passive.c   what answers and silence say about a backend, with silence.c
  *   stay.c      whether a flow outlasts the troubles of its backend and of the network
- *   prepare.c   keeps flows ready for the kernel to begin, with stock.c
  *   flow.c      counts, times and ends a flow, and lets its port rest
  *   evict.c     ends idle flows when room runs out; keep_tracked.c keeps them in conntrack
  *   store.c     visits many flows
@@ -21,8 +20,6 @@
  */
 #ifndef LB_UDP_INTERNAL_H
 #define LB_UDP_INTERNAL_H
-
-#include <lb/udp_stock.h>
 
 #include "backend/balance/select.h"
 #include "backend/balance/tried.h"
@@ -41,22 +38,6 @@
 #define LB_UDP_DRAIN_LOOK_MS 20u
 /* Most flow sockets. Before Linux 6.13, each datagram to an address passes all of its sockets. */
 #define LB_UDP_FLOW_SOCKETS 1024u
-
-/* Both members are atomic. Shards that count at the same moment may lose a flow. */
-struct lb_udp_pace {
-	uint64_t since_ms;
-	uint32_t flows;
-};
-
-/* What prepare.c knows of a listener. It is zeroed when rules change. */
-struct lb_udp_listener_nat {
-	uint8_t why; /* atomic: 1 + the enum lb_why of its rule's settings; 0: unknown */
-	struct lb_udp_pace pace; /* of the flows that the daemon begins */
-	/* While the socket has the witness: see struct lb_udp_served. */
-	uint32_t number;
-	uint64_t cookie;
-	uint32_t *stamps; /* NULL: it has none */
-};
 
 /* What the reader of a listener has seen in its turn. */
 struct lb_udp_turn_at {
@@ -82,7 +63,6 @@ struct lb_udp_listener {
 	bool has_limits; /* its clients are admitted in the order in which they came */
 	bool is_being_read; /* atomic: datagrams may have left the socket, and have no lane yet */
 	bool leaves;        /* it is about to take no further datagram */
-	struct lb_udp_listener_nat nat;
 };
 
 /* The socket of one flow towards its client, in place of the listener. */
@@ -129,29 +109,26 @@ struct lb_udp_entry {
 	struct lb_udp *udp; /* its keeper */
 	struct lb_udp_port *port;
 	struct lb_udp_entry *next_translated; /* in its chain of lb_udp_common.translated */
-	struct lb_udp_pick
-		*pick;       /* its turn, from being prepared until the daemon knows its flow */
-	LB_FLOW_SLOTS(rule); /* <rule> is NULL while the port rests */
-	struct lb_udp_history *history; /* NULL: no backend has failed it */
-	uint64_t renew_ms;              /* when its entries in conntrack are due */
-	uint64_t tracked_ns;            /* lb_udp_last_ns() when they were last due */
-	bool is_stream;                 /* it was one then */
+	LB_FLOW_SLOTS(rule);                  /* <rule> is NULL while the port rests */
+	struct lb_udp_history *history;       /* NULL: no backend has failed it */
+	uint64_t renew_ms;                    /* when its entries in conntrack are due */
+	uint64_t tracked_ns;                  /* lb_udp_last_ns() when they were last due */
+	bool is_stream;                       /* it was one then */
 	bool is_evictable;
 	enum lb_udp_extension extension : 8;
 	enum lb_carrier_id carrier : 8;
-	enum lb_why why : 8;     /* it is not in the kernel */
-	enum lb_why nat_why : 8; /* it has not begun there */
-	uint8_t counted_on;      /* with <is_open>: its index in lb_udp.on_path */
-	bool is_open;            /* from lb_udp_watch() until its port rests */
-	bool opening[2];         /* the gate of that leg is in lb_udp_offload.opening */
-	bool answered;           /* the first answer is counted */
-	bool served;             /* the backend has answered, or has long enough not refused */
-	bool moved;              /* it rests, and its flow goes on in another entry */
-	bool has_retry;          /* it rests, and a datagram that is refused begins a new flow */
-	bool unawaited;          /* the stop does not wait for it */
-	bool is_parked;          /* it waits for the node that gets its source: copy/copy.h */
-	uint8_t check;           /* enum lb_udp_check */
-	uint16_t socket;         /* 1 + its index in <flow_sockets>; 0: it has none */
+	enum lb_why why : 8; /* it is not in the kernel */
+	uint8_t counted_on;  /* with <is_open>: its index in lb_udp.on_path */
+	bool is_open;        /* from lb_udp_watch() until its port rests */
+	bool opening[2];     /* the gate of that leg is in lb_udp_offload.opening */
+	bool answered;       /* the first answer is counted */
+	bool served;         /* the backend has answered, or has long enough not refused */
+	bool moved;          /* it rests, and its flow goes on in another entry */
+	bool has_retry;      /* it rests, and a datagram that is refused begins a new flow */
+	bool unawaited;      /* the stop does not wait for it */
+	bool is_parked;      /* it waits for the node that gets its source: copy/copy.h */
+	uint8_t check;       /* enum lb_udp_check */
+	uint16_t socket;     /* 1 + its index in <flow_sockets>; 0: it has none */
 };
 
 #define LB_UDP_BACKEND_LISTS 4096u
@@ -211,7 +188,6 @@ struct lb_udp_common {
 	struct lb_list closed;     /* listeners that events of this iteration may still point to */
 	struct lb_task free_closed;
 	struct lb_timer caught_up; /* gives the listeners their usual buffers after a takeover */
-	uint32_t witnesses;        /* listeners that have one */
 	uint32_t flow_sockets_count;
 	struct lb_udp_flow_socket flow_sockets[LB_UDP_FLOW_SOCKETS];
 
@@ -220,7 +196,6 @@ struct lb_udp_common {
 	uint64_t warn_ms[2];   /* no warning before then: of ports, of the table */
 	uint64_t firewall_ms;  /* when the firewall last changed */
 	uint64_t nat_until_ms; /* so long this host is taken to translate our datagrams */
-	uint64_t many_ms[LB_UDP_BUSY_RULES];     /* when a rule last had many new flows */
 	uint64_t error_ns[LB_UDP_BACKEND_LISTS]; /* the last error of the flows of such a list */
 	uint64_t doubtful_ms[LB_UDP_BUSY_RULES]; /* when a rule's bucket in copy/put.c is full */
 	int32_t busy_copies;                     /* flows with lb_udp_copied.is_busy */
@@ -271,11 +246,6 @@ struct lb_udp {
 	/* See struct lb_udp_report. Any thread reads them. */
 	uint64_t open_count, awaited_count, late, sent;
 	uint64_t on_path[LB_CARRIER_MAX_];
-	/* Only the home has stocks. */
-	uint64_t scarce_until_ns; /* no entry is prepared before then */
-	uint64_t routed_ns;       /* when routes last changed, which ends all leases */
-	uint32_t stockers_end;    /* atomic: the stockers from this one on are NULL */
-	struct lb_udp_stocker *stockers[LB_UDP_STOCKS];
 	struct lb_list by_backend[LB_UDP_BACKEND_LISTS]; /* open flows: lb_udp_flows_at() */
 };
 
@@ -318,9 +288,6 @@ static inline enum lb_carrier_id lb_udp_kernel_path(const struct lb_udp_flow *f)
 	return f->was_prepared ? LB_CARRIER_NAT : LB_CARRIER_GRAFT;
 }
 
-/* Counts the flow that the kernel has begun with the prepared entry <e>, like any other. */
-void lb_udp_enter_begun(struct lb_udp_entry *e);
-
 /* Returns the shard that keeps <entry>. NULL: it is FREE, or LB_UDP_NO_ENTRY. */
 static inline struct lb_udp *lb_udp_keeper(const struct lb_udp *u, uint32_t entry)
 {
@@ -342,11 +309,7 @@ static inline void lb_udp_set_keeper(const struct lb_udp *u, uint32_t entry,
 /* Returns the <entry> that the index has led to, if <u> keeps it; else NULL. */
 static inline struct lb_udp_entry *lb_udp_kept(struct lb_udp *u, uint32_t entry)
 {
-	if (lb_udp_keeper(u, entry) != u)
-		return NULL;
-	if (u->entries[entry].pick)
-		lb_udp_enter_begun(&u->entries[entry]);
-	return &u->entries[entry];
+	return lb_udp_keeper(u, entry) == u ? &u->entries[entry] : NULL;
 }
 
 /* Returns the entry of <u> that takes datagrams with <key> from <leg>; NULL: there is none. */
@@ -439,7 +402,7 @@ struct lb_udp_client {
  * to go c->onward, it was refused and that is counted, or its flow has just gone to another node.
  */
 struct lb_udp_entry *lb_udp_flow_for(struct lb_udp *u, struct lb_udp_client *c);
-/* Like lb_udp_entry_take(), but it also takes a prepared entry or evicts a flow. */
+/* Like lb_udp_entry_take(), but it evicts a flow if the table is full. */
 struct lb_udp_entry *lb_udp_entry_find_room(struct lb_udp *u);
 /*
  * Gives the flow <e> a backend that is not in its history. Returns its new entry, and <e> rests.

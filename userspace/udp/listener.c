@@ -9,7 +9,6 @@
 #include "config/listen.h"
 #include "host/bound.h"
 #include "udp/internal.h"
-#include "udp/nat/prepare.h"
 #include "udp/range.h"
 #include "udp/report.h"
 #include "udp/shard.h"
@@ -382,7 +381,6 @@ void lb_udp_hand_listeners(struct lb_udp *u,
 	LB_UDP_HALTED(u);
 	bool any_leaves = false;
 
-	lb_udp_close_stocks(u);
 	lb_udp_count_overflows(u);
 	lb_list_for_each (node, &u->common->listeners) {
 		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
@@ -416,7 +414,6 @@ void lb_udp_listeners_close(struct lb_udp *u)
 {
 	lb_udp_close_flow_sockets(u, 0);
 	lb_udp_settle(u);
-	lb_udp_close_stocks(u);
 	while (!lb_list_empty(&u->common->listeners)) {
 		struct lb_udp_listener *l =
 			lb_container_of(u->common->listeners.next, struct lb_udp_listener, node);

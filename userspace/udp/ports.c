@@ -71,7 +71,6 @@ struct ports_pool {
 	uint32_t randoms_left;
 	uint32_t randoms[256];
 	struct ports_exhausted exhausted[EXHAUSTED_SLOTS];
-	uint32_t looks_again; /* calls of lb_udp_ports_look_again() */
 	uint32_t open_count;
 	uint16_t open[UINT16_MAX + 1];                /* the ports that have a socket */
 	struct lb_udp_port by_number[UINT16_MAX + 1]; /* <ports> is NULL without a socket */
@@ -563,7 +562,7 @@ struct ports_draw {
 	struct lb_udp_port *port; /* the result */
 	/* For ports_draw_any(). */
 	struct ports_walk walk;
-	uint32_t binds, looks_again;
+	uint32_t binds;
 };
 
 static bool ports_is_exhausted(const struct lb_udp_ports *p, const struct ports_draw *d)
@@ -631,7 +630,6 @@ static bool ports_draw_quickly(struct lb_udp_ports *p, struct ports_draw *d)
 		ports_set_exhausted(p, d);
 	d->walk = ports_walk_begin(p, p->pool->opts.max - p->pool->opts.min + 1u);
 	d->binds = lb_fd_budget_allows_port(p->pool->opts.fds, true) ? FOREIGN_MAX : 0;
-	d->looks_again = p->pool->looks_again;
 	return false;
 }
 
@@ -653,8 +651,7 @@ static void ports_draw_any(struct lb_udp_ports *p, struct ports_draw *d)
 	}
 	LB_UDP_LOCKED(&p->pool->lock);
 
-	if (d->looks_again == p->pool->looks_again)
-		ports_set_exhausted(p, d);
+	ports_set_exhausted(p, d);
 }
 
 struct lb_udp_port *lb_udp_ports_draw(struct lb_udp_ports *p, struct lb_udp_key *key,
@@ -692,14 +689,6 @@ struct lb_udp_port *lb_udp_ports_find(struct lb_udp_ports *p, uint16_t number)
 	struct lb_udp_port *port = &p->pool->by_number[number];
 
 	return __atomic_load_n(&port->ports, __ATOMIC_ACQUIRE) ? port : NULL;
-}
-
-void lb_udp_ports_look_again(struct lb_udp_ports *p)
-{
-	LB_UDP_LOCKED(&p->pool->lock);
-
-	memset(p->pool->exhausted, 0, sizeof(p->pool->exhausted));
-	p->pool->looks_again++;
 }
 
 static void ports_leave(struct lb_udp_port *port, const struct lb_udp_key *key, bool was_used)

@@ -81,8 +81,6 @@ struct lb_udp_port *lb_udp_ports_draw(struct lb_udp_ports *p, struct lb_udp_key 
 				      uint32_t entry);
 /* Returns the port <number> if it has a socket, else NULL. It does not take the lock. */
 struct lb_udp_port *lb_udp_ports_find(struct lb_udp_ports *p, uint16_t number);
-/* Ports have become free without a rest, so no search is in vain for sure any more. */
-void lb_udp_ports_look_again(struct lb_udp_ports *p);
 /*
  * The flow with <key> has given up its port. <was_used>: the backend may have seen the flow. Does
  * nothing for NULL inside.

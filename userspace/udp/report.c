@@ -8,7 +8,6 @@
 #include <lb/flow.h>
 
 #include "base/cleanup.h"
-#include "udp/nat/prepare.h"
 #include "udp/shard.h"
 
 /* The log says at most so often that the table is full, and so often that the ports are. */
@@ -64,10 +63,6 @@ void lb_udp_count_overflows(struct lb_udp *u)
 		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
 		uint32_t now = lb_udp_overflows_of(l->socket.fd);
 
-		/* The witness counts a datagram before the socket does, so it may be ahead. */
-		lb_udp_discount_stamps(l);
-		if ((int32_t)(now - l->overflows) < 0)
-			continue;
 		lb_count(&u->opts.account->ends.dropped[LB_UDP_DROP_OVERFLOW], now - l->overflows);
 		l->overflows = now;
 	}

@@ -14,8 +14,8 @@
  *  S4  Listeners, their rules, <paused> and <stop_ns> change only during a *halt*: the other
  *      workers wait between two event-loop iterations, no datagram is under way, and the home reads
  *      all listeners. Its thread may then act for any shard.
- *  S5  The home keeps all flows with a flow socket, a port of a wide range, the client's address,
- *      `udp.per_datagram` or a prepared entry. An entry moves only to the home, and in a halt.
+ *  S5  The home keeps all flows with a flow socket, a port of a wide range, the client's address
+ *      or `udp.per_datagram`. An entry moves only to the home, and in a halt.
  */
 #ifndef LB_UDP_SHARD_H
 #define LB_UDP_SHARD_H

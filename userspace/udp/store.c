@@ -6,10 +6,8 @@
 #include <lb/flow.h>
 
 #include "base/cleanup.h"
-#include "rule/paths.h"
 #include "udp/client_port.h"
 #include "udp/copy/copy.h"
-#include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
 #include "udp/report.h"
 #include "udp/shard.h"
@@ -49,10 +47,6 @@ static bool udp_slice(struct lb_flow_cursor *at)
 	const struct lb_flow_visitor *v = &at->visitor;
 	uint32_t used;
 
-	/* The kernel must begin no further flow by the old rules. */
-	if (u == u->home && !at->begun && (v->which.denied_by || v->changes))
-		lb_udp_close_stocks(u);
-	lb_udp_collect(u);
 	if (u->paused)
 		return false;
 	if (v->cut && v->which.backend)
@@ -82,7 +76,7 @@ static void udp_snapshot(const struct lb_flow_ref *ref, struct lb_flow_snapshot 
 		.server = lb_udp_target(e),
 		.state = LB_FLOW_CARRIED,
 		.carrier = e->carrier,
-		.why = lb_why_of_flow(e->why, e->nat_why),
+		.why = e->why,
 		.accept_ns = lb_udp_begin_ns(f),
 		.last_ns = lb_udp_last_ns(f),
 		.bytes = {f->counted_bytes[0], f->counted_bytes[1]},
@@ -174,7 +168,6 @@ static void udp_on_sweep(struct lb_task *t)
 
 void lb_udp_sweep(struct lb_udp *u)
 {
-	lb_udp_refill(u);
 	u->sweep.again = u->sweep.at.begun;
 	lb_loop_again(u->loop, &u->sweep.task, udp_on_sweep);
 }

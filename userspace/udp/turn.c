@@ -5,7 +5,6 @@
 #include "backend/balance/method.h"
 #include "config/listen.h"
 #include "config/source.h"
-#include "udp/nat/prepare.h"
 #include "udp/shard.h"
 
 /* A shard's turn ends when it has kept so many new clients. */
@@ -79,7 +78,7 @@ struct lb_udp_way lb_udp_turn_way(struct lb_udp *u, struct lb_udp_listener *l,
 
 	if (!u->common->lanes)
 		return (struct lb_udp_way){.to = u};
-	if (u->common->home_listeners || lb_udp_wants_stock(u, l)) {
+	if (u->common->home_listeners) {
 		wish = u->home;
 	} else if (!lb_udp_counts_answers(l->rule) && !l->has_limits) {
 		wish = turn_after(u->home, __atomic_load_n(&u->common->dealt, __ATOMIC_RELAXED));
@@ -115,7 +114,7 @@ static struct lb_udp *turn_next(struct lb_udp_listener *l, uint32_t batch)
 		enough = 1;
 	if (l->turn.streak >= STREAK_MAX && l->turn.last && l->turn.last != u)
 		return l->turn.last;
-	if (l->turn.kept < enough || u->common->home_listeners || lb_udp_wants_stock(u, l))
+	if (l->turn.kept < enough || u->common->home_listeners)
 		return u;
 	return turn_after(u, 1);
 }

@@ -30,7 +30,6 @@ struct lb_udp_opts {
 	const struct lb_steer *const
 		*steer;              /* atomic; NULL inside until `source: client` is used */
 	uint16_t port_min, port_max; /* local ports towards backends */
-	uint64_t lease_ms;           /* `graft.lease_ms` */
 	bool paused;                 /* it waits for lb_udp_adopt() */
 };
 
@@ -111,9 +110,6 @@ void lb_udp_disown_listeners(struct lb_udp *u);
 void lb_udp_hand_listeners(struct lb_udp *u,
 			   const struct lb_rule *(*next)(const struct lb_addr *addr, void *arg),
 			   bool (*covers)(const struct lb_addr *addr, void *arg), void *arg);
-
-/* What keeps the kernel from beginning flows of <rule>, if it may forward them. Any thread. */
-enum lb_why lb_udp_why_not_nat(const struct lb_udp *u, const struct lb_rule *rule);
 
 /* --- flows ------------------------------------------------------------------------------------ */
 

@@ -19,7 +19,6 @@ from lbtest.nat import serve, start  # pylint: disable=unused-import
 from lbtest.nat import BACK, LISTEN, TO, addr, ask, echoes, nat_rule, talk
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT
 from lbtest.process import run, wait_until
-from lbtest.udp import with_nat  # pylint: disable=unused-import
 
 SLOW_MS = 400
 # The kernel stamps packets with a clock that ticks every 10 ms at worst.

@@ -25,7 +25,6 @@ RULES = {
     "brief": (8040, {"timeouts": {"idle_ms": IDLE_MS}}),
     "single": (8050, {"max_connections": 1}),
     "query": (8060, {"udp": {"answers": 1}, "timeouts": {"idle_ms": "1min"}}),
-    "nat": (8070, {"acceleration": "nat"}),
     "range": (20000, {}),
 }
 # Without the client's entry in conntrack, the backend's datagrams could not leave for the client.
@@ -101,7 +100,7 @@ def talk_on_paths(site, calls, node):
     def astray():
         talk(calls)
         return {call: at[node] for call, at in site.live(calls).items() if at[node]["carrier"] !=
-                {"relay": "relay", "header": "relay", "nat": "nat"}.get(call.name, "graft")}
+                {"relay": "relay", "header": "relay"}.get(call.name, "graft")}
     for call in calls:
         call.answer()
     wait_until(lambda: not astray(), 20, lambda: f"they are on their paths: {astray()}")
@@ -277,24 +276,16 @@ def test_inherited_flows_outlive_a_kill_and_an_upgrade_of_the_heir_and_go_home(s
     finish(site, calls, one)
 
 
-def test_flows_of_nat_and_of_a_range_go_on_at_xdp_on_a_node_with_other_ports(tmp_path):
+def test_flows_of_a_port_and_of_a_range_go_on_at_xdp_on_a_node_with_other_ports(tmp_path):
     site = Site(tmp_path, count=2, kinds=(), xdp=True)
     site.servers = {}
-    add_rules(site, "nat", "range")
+    add_rules(site, "graft", "range")
     one, two = site.nodes
     one.firewall = two.firewall = ""
     one.config["udp"].update(port_min=10000, port_max=11999)
     two.config["udp"].update(port_min=12000, port_max=13999)
     with site:
-        def begun_by_kernel(family):
-            calls = open_calls(site, one, "nat", families=[family])
-            if site.live(calls)[calls[0]][one]["carrier"] == "nat":
-                return calls
-            finish(site, calls, one)
-            return None
-        calls = open_calls(site, one, "range")
-        for family in 4, 6:
-            calls += wait_until(lambda f=family: begun_by_kernel(f), 20, "a flow is on nat")
+        calls = open_calls(site, one, "range") + open_calls(site, one, "graft")
         # Another program has the port of this one at the heir.
         ports = [call.seen[0][1] for call in calls]
         doomed = next(call for _ in range(len(ports) + 1)

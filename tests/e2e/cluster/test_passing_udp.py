@@ -22,7 +22,6 @@ FAMILIES = (4, 6)
 # {kind: (ports, keys)}
 RULES = {"graft": ("8001", {"acceleration": "graft"}),
          "relay": ("8002", {"acceleration": "relay"}),
-         "nat": ("8003", {"acceleration": "nat"}),
          "client": ("8004", {"source": "client"}),
          "answers": ("8005", {"udp": {"answers": 1}}),
          "per_datagram": ("8006", {"udp": {"per_datagram": True}}),
@@ -157,7 +156,7 @@ def move(site, clients, owner, to):
 
 @pytest.fixture(scope="module", name="site")
 def three_nodes(tmp_path_factory):
-    """The second node forwards at XDP. The third has no conntrack, so it can use `nat`."""
+    """The second node forwards at XDP. The third has no conntrack."""
     site = Site(tmp_path_factory.mktemp("site"), kinds=("graft",), heirs=False, xdp=True)
     one, _, three = site.nodes
     one.config["graft"]["hook"] = three.config["graft"]["hook"] = "tc"
@@ -189,29 +188,6 @@ def test_moved_conversations_keep_their_backend_and_port(site, clients):
         wait_path(site, client, one, client.kind)
     for node in two, three:
         move(site, moved, one, node)
-
-
-def test_conversations_that_began_in_the_kernel_are_passed_too(site, clients):
-    one, _, three = site.nodes
-    site.route(three)
-
-    def begun_in_kernel(family):
-        client, = clients.new("nat", families=[family])
-        return owners(site, client) == {three: "nat"} and client
-    moved = [wait_until(lambda f=family: begun_in_kernel(f), 20, "a flow begins on nat")
-             for family in FAMILIES]
-    wait_announced(site)
-    move(site, moved, three, one)
-
-
-def test_a_node_that_begins_flows_in_the_kernel_begins_none_for_a_passed_datagram(site, clients):
-    one, _, three = site.nodes
-    moved = clients.at(one, "nat")
-    site.route(three)
-    for family in FAMILIES:
-        wait_until(lambda f=[family]: owners(site, *clients.new("nat", families=f))[three] == "nat",
-                   20, "flows begin on nat")
-    move(site, moved, one, three)
 
 
 def test_the_owner_forwards_passed_datagrams_at_xdp(site, clients):
@@ -274,7 +250,7 @@ def test_the_firewall_of_the_owner_still_judges(site, clients):
 def test_the_client_of_an_ended_flow_is_served_before_the_peers_know_of_the_end(site, clients):
     one, two, three = site.nodes
     for asker in two, three:
-        ended = clients.at(one, "nat", "relay")
+        ended = clients.at(one, "graft", "relay")
         asker.filter_channel("")
         clients.end(one)
         site.route(asker)

@@ -96,8 +96,7 @@ class Site:
 
     def assert_path(self, rule):
         """Flows of <rule>, open or ended, are on the path of this test."""
-        wanted = {udp.RELAY: {udp.RELAY}, udp.GRAFT: {udp.GRAFT},
-                  udp.NAT: {udp.GRAFT, udp.NAT}}.get(self.path)
+        wanted = {udp.RELAY: {udp.RELAY}, udp.GRAFT: {udp.GRAFT}}.get(self.path)
 
         def carriers():
             flows = self.daemon.flows(rule) + self.daemon.live_flows("--rule", rule)

@@ -12,13 +12,12 @@ from lbtest.backends import Backend
 from lbtest.banning import BACK, FOE, at, back, config, foe, listed, one, owners  # foe: a fixture
 from lbtest.clients import attempt
 from lbtest.grafting import endpoint
-from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT_ADDR, LB
+from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT_ADDR
 from lbtest.process import wait_until
 from lbtest.reloading import reload
 from lbtest.takeover import successor, take_over, wait_ended
 from lbtest.talk import Talk
 from lbtest.tls_rule import AT, ca, echo, pair, ping, serve, start  # all but two are fixtures
-from lbtest.udp import GRAFT, NAT, RELAY, WAIT
 
 FAMILIES = pytest.mark.parametrize("family", [4, 6])
 NO_BPF = "-bpf,-net_admin,-perfmon,-sys_admin"
@@ -117,18 +116,13 @@ def test_a_handshake_on_nat_that_a_ban_overtakes_is_not_completed(net, daemon, g
 
 
 @FAMILIES
-@pytest.mark.parametrize("udp_path", [RELAY, GRAFT, NAT])
-def test_a_ban_holds_for_udp(net, udp, udp_path, family):
-    def asks_on_its_path(addr):
-        client, before = udp.client(family, addr=addr), udp.through_sockets()
-        client.ask()
-        return client if udp_path != NAT or udp.through_sockets() == before else None
-
+def test_a_ban_holds_for_udp(udp, family):
     def new_flow(addr):
-        return wait_until(lambda: asks_on_its_path(addr), WAIT, "a flow begins in the kernel")
-    net.flush_conntrack(LB)
+        client = udp.client(family, addr=addr)
+        client.ask()
+        return client
     udp.serve(1, family)
-    d = udp.start(udp.rule(family=family), graft={"max_flows": 256, "lease_ms": 3600000})
+    d = udp.start(udp.rule(family=family))
     friend, enemy = new_flow(CLIENT_ADDR[family]), new_flow(FOE[family])
     assert d.ctl("ban", FOE[family], "--rule", "u")["cut"] >= 1
     assert udp.line_of(enemy)["reason"] == "banned"

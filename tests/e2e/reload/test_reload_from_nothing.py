@@ -68,7 +68,6 @@ def talk_udp(net, case, stack):
 
 def wait_path(net, d, case, stack):
     protocol, family, kind = case
-    # UDP takes nat only when many flows come.
     wanted = "nat" if protocol == "tcp" else "relay" if kind == "proxy" else "graft"
     paths = []
 

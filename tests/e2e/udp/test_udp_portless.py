@@ -5,7 +5,7 @@ import pytest
 from lbtest.grafting import endpoint
 from lbtest.net import BACKEND, BACKEND_ADDR, LB_ADDR
 from lbtest.process import wait_until
-from lbtest.udp import BACK, LISTEN, WAIT, counter, with_nat
+from lbtest.udp import BACK, LISTEN, WAIT, counter
 
 HOST = {4: BACKEND_ADDR[4], 6: f"[{BACKEND_ADDR[6]}]"}
 

@@ -8,7 +8,7 @@ import pytest
 from lbtest import takeover
 from lbtest.grafting import endpoint, offloads
 from lbtest.net import BACKEND, CLIENT_ADDR, LB
-from lbtest.udp import BACK, FAMILY, GRAFT, LISTEN, RELAY, family_of, unique, with_nat
+from lbtest.udp import BACK, FAMILY, GRAFT, LISTEN, RELAY, family_of, unique
 from lbtest.udp_wire import every_icmp_error
 
 both_families = pytest.mark.parametrize("family", [4, 6])

@@ -20,7 +20,7 @@ from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 from lbtest.scenarios import scenarios_of, udp_flows
 from lbtest.scenarios.udp_flows import CHECK, DNS, FAMILIES, HOUR, PORT, Checked, ports
-from lbtest.udp import BACK, LISTEN, RELAY, WAIT, counter, open_socket, silent, unique, with_nat
+from lbtest.udp import BACK, LISTEN, RELAY, WAIT, counter, open_socket, silent, unique
 from lbtest.udp_wire import Stream, crowd, every_icmp_error, member, send_as
 
 globals().update(scenarios_of(udp_flows))

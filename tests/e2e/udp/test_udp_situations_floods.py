@@ -15,7 +15,6 @@ from lbtest import machine
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import BUILD, PATIENCE, SAN, Process, run, wait_until
 from lbtest.udp import BACK, LISTEN, RELAY, WAIT, counter, silent
-from lbtest.udp import with_nat  # a fixture
 from lbtest.udp_wire import CROWD, crowd, member, send_as
 
 pytestmark = pytest.mark.whole

@@ -13,7 +13,7 @@ from lbtest.grafting import endpoint
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 from lbtest.scenarios import scenarios_of, udp_keys
-from lbtest.udp import BACK, LISTEN, RELAY, WAIT, Site, silent, unique, with_nat  # a fixture
+from lbtest.udp import BACK, LISTEN, RELAY, WAIT, Site, silent, unique
 from lbtest.udp_wire import Stream, crowd, every_icmp_error, member
 
 globals().update(scenarios_of(udp_keys))
@@ -329,20 +329,20 @@ def test_log_lbctl_and_metrics_count_each_byte_and_datagram(udp, family):
     who = endpoint(CLIENT_ADDR[family], client.port)
     flow, = d.live_flows()
     assert [flow[name] for name in ("client", "bytes_up", "bytes_down", "carrier")] == \
-        [who, up, down, udp.carrier]
+        [who, up, down, udp.path]
     udp.wait_metric("l4lb_traffic_bytes_total", up + down, rule="u")
     assert d.metric("l4lb_active_connections", rule="u") == 1
 
     d.ctl("kill", "--rule", "u")
     line, = d.wait_flows(1)
-    expected = {"rule": "u", "protocol": "udp", "client": who, "carrier": udp.carrier,
+    expected = {"rule": "u", "protocol": "udp", "client": who, "carrier": udp.path,
                 "backend": endpoint(BACKEND_ADDR[family], BACK), "reason": "killed", "up": up,
                 "down": down, "datagrams_up": 5, "datagrams_down": 10, "tries": 1, "id": flow["id"]}
     assert {name: line[name] for name in expected} == {k: str(v) for k, v in expected.items()}
     for name, labels, value in (
             ("traffic_bytes_total", {}, up + down), ("backend_traffic_bytes_total", {}, up + down),
             ("carrier_bytes_total", {}, up + down), ("udp_datagrams_total", {}, 15),
-            ("connections_total", {}, 1), ("flows_total", {"carrier": udp.carrier}, 1),
+            ("connections_total", {}, 1), ("flows_total", {"carrier": udp.path}, 1),
             ("ends_total", {"reason": "killed"}, 1), ("first_byte_duration_seconds_count", {}, 1),
             ("active_connections", {}, 0), ("backend_active_connections", {}, 0)):
         udp.wait_metric(f"l4lb_{name}", value, rule="u", **labels)

@@ -18,7 +18,7 @@ from lbtest.process import PATIENCE
 from lbtest.scenarios import scenarios_of, udp_packets
 from lbtest.scenarios.udp_packets import LARGEST, UNFRAGMENTED, Flow
 from lbtest.settling import wait_followed
-from lbtest.udp import BACK, LISTEN, RELAY, WAIT, open_socket, unique, with_nat  # a fixture
+from lbtest.udp import BACK, LISTEN, RELAY, WAIT, open_socket, unique
 
 globals().update(scenarios_of(udp_packets))
 

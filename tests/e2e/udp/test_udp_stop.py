@@ -11,7 +11,7 @@ from lbtest.daemon import rule
 from lbtest.net import BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import wait_until
 from lbtest.talk import Talk
-from lbtest.udp import BACK, LISTEN, RELAY, WAIT, silent, with_nat  # with_nat is a fixture
+from lbtest.udp import BACK, LISTEN, RELAY, WAIT, silent
 
 sockets_only = pytest.mark.parametrize("udp_path", [RELAY])
 HOUR = 3600000

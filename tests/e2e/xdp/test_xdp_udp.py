@@ -9,7 +9,7 @@ from lbtest.grafting import offloads
 from lbtest.net import BACKEND, CLIENT, CLIENT_ADDR
 from lbtest.process import wait_until
 from lbtest.source_client import route_back
-from lbtest.udp import GRAFT, NAT, RELAY, unique
+from lbtest.udp import GRAFT, RELAY, unique
 from lbtest.udp_xdp import Opener, at_xdp, on_graft, own_net  # fixtures
 
 long = pytest.mark.long
@@ -42,7 +42,6 @@ def test_a_flow_is_forwarded_at_xdp_and_counted_as_at_tc(udp, family):
 
 
 @FAMILIES
-@pytest.mark.parametrize("udp_path", [GRAFT, pytest.param(NAT, marks=long)])
 def test_the_answer_to_a_single_question_takes_xdp_and_ends_its_flow(udp, family):
     udp.serve(1, family)
     d = udp.start(udp.rule(family=family, udp={"answers": 1}))
@@ -52,8 +51,7 @@ def test_the_answer_to_a_single_question_takes_xdp_and_ends_its_flow(udp, family
         udp.open_pairs()  # no client confirms such answers, so their pair soon returns to TC
         before = xdps.packets(d, "lb1", "lb0")
         asked.extend(udp.client(family).ask(unique(40)) for _ in range(8))
-        return xdps.packets(d, "lb1", "lb0") - before == 8 and \
-            (udp.path != NAT or d.metric("l4lb_flows_total", rule="u", carrier=NAT))
+        return xdps.packets(d, "lb1", "lb0") - before == 8
     wait_until(answered_at_xdp, 20, lambda: xdps.describe(d))
     assert {(line["reason"], line["up"], line["down"]) for line in d.wait_flows(len(asked), "u")} \
         == {("done", "40", "40")}

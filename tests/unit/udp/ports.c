@@ -308,8 +308,6 @@ static void a_port_returns_late_and_in_no_fixed_order(void **state)
 		foreseen += followers[last] == port;
 		used_at[port] = turn;
 		last = followers[last] = port;
-		/* Entries that were prepared in vain make no port look older. */
-		draw_and_leave(false);
 	}
 	/* Pure chance would make about 1,500 early. */
 	assert_in_range(early, 0, 20);
@@ -354,21 +352,12 @@ static void draw_without_a_look(void)
 	assert_int_equal(looks, before);
 }
 
-static void look_again(void)
-{
-	lb_udp_ports_look_again(ports);
-}
-
 /* The loop's clock stands still in a timer. */
-static void search_three_times(struct lb_timer *t)
+static void search_again(struct lb_timer *t)
 {
 	during_search = draw_without_a_look;
 	assert_null(draw(53));
 	assert_int_equal(unlocked_looks, 2000);
-	during_search = look_again;
-	assert_null(draw(54));
-	assert_null(draw(54));
-	assert_int_equal(unlocked_looks, 4000);
 }
 
 static void a_search_of_all_ports_keeps_no_other_shard_waiting(void **state)
@@ -380,10 +369,10 @@ static void a_search_of_all_ports_keeps_no_other_shard_waiting(void **state)
 	assert_int_equal(lb_udp_ports_new(&ports, &opts), 0);
 	assert_null(draw(53));
 	assert_int_equal(unlocked_looks, 1000);
-	lb_timer_init(&t, search_three_times);
+	lb_timer_init(&t, search_again);
 	lb_timer_start(loop, &t, 25);
 	run_for(30);
-	assert_int_equal(unlocked_looks, 4000);
+	assert_int_equal(unlocked_looks, 2000);
 }
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)

@@ -431,7 +431,6 @@ static void select_begin_probe(struct lb_select *sel, struct lb_backend *b)
 	__atomic_fetch_or(&b->out, LB_BACKEND_EJECTED, __ATOMIC_RELAXED);
 	lb_causes_follow(b);
 	lb_select_publish(sel, b);
-	select_publish_change(sel);
 }
 
 static struct lb_backend *select_take(struct lb_select *sel, const struct lb_select_ask *ask)

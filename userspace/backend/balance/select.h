@@ -320,11 +320,6 @@ void lb_select_observe(struct lb_select *sel, struct lb_select_observer *o);
  */
 void lb_select_share_queue(struct lb_select *sel, uint8_t *queued);
 /*
- * Sets *outdated to 1 at each change after which earlier selections may be wrong, before that
- * change returns (lb_udp_stock.closed). NULL: off. Any thread.
- */
-void lb_select_share_changes(struct lb_select *sel, uint32_t *outdated);
-/*
  * Serves the queue, because a connection of the program may have ended. Any thread. To be called
  * once a second too while clients wait: a connection that the program counts for a moment and takes
  * back is no end, but may have kept a client from its backend.

@@ -69,7 +69,6 @@ struct lb_select {
 	uint32_t reread; /* index of the backend that select_reread() looks at next */
 	uint32_t holds;  /* atomic: calls of lb_select_hold() that are in force */
 	uint8_t *queued; /* lb_nat_rule.queued, or NULL */
-	uint32_t *outdated; /* lb_select_share_changes(), or NULL */
 };
 
 static inline void select_lock(struct lb_select *sel)
@@ -88,12 +87,6 @@ static inline void select_changed(struct lb_select *sel, struct lb_backend *b)
 {
 	if (sel->table.ops.changed)
 		sel->table.ops.changed(sel->table.data, b);
-}
-
-static inline void select_publish_change(const struct lb_select *sel)
-{
-	if (sel->outdated)
-		__atomic_store_n(sel->outdated, 1, __ATOMIC_SEQ_CST);
 }
 
 /* On each node, a unix socket is another server. */

@@ -68,13 +68,6 @@ void lb_select_share_queue(struct lb_select *sel, uint8_t *queued)
 	select_unlock(sel);
 }
 
-void lb_select_share_changes(struct lb_select *sel, uint32_t *outdated)
-{
-	select_lock(sel);
-	sel->outdated = outdated;
-	select_unlock(sel);
-}
-
 void lb_select_look_again(struct lb_select *sel)
 {
 	select_lock(sel);

@@ -102,7 +102,6 @@ static struct select_table select_install(struct lb_select *sel, const struct se
 	sel->state.backends = sel->pool->backends;
 	select_assign_tiers(sel, old.tier);
 	select_changed(sel, NULL);
-	select_publish_change(sel);
 	return old;
 }
 
@@ -216,7 +215,6 @@ static void select_mark(struct lb_select *sel, struct lb_backend *b, uint8_t bit
 		b->doubted_ms = 0;
 	lb_causes_follow(b);
 	lb_select_publish(sel, b);
-	select_publish_change(sel);
 	select_outdate(sel, b);
 }
 

@@ -73,7 +73,6 @@ static void select_add_holds(struct lb_select *sel, int count)
 	select_lock(sel);
 	__atomic_fetch_add(&sel->holds, count, __ATOMIC_SEQ_CST);
 	lb_select_publish_all(sel);
-	select_publish_change(sel);
 	select_unlock(sel);
 }
 

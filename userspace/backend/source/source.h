@@ -24,13 +24,6 @@
 
 struct lb_backend;
 
-/* What lets the kernel begin UDP flows from a source: see udp/nat/prepare.h. */
-struct lb_udp_lease {
-	struct lb_addr own;
-	uint32_t epoch; /* lb_udp_meta.epoch, with which it ends; 0: there is none */
-	uint64_t granted_ns;
-};
-
 struct lb_source {
 	struct lb_addr own;     /* port 0; no family: the kernel picks the address */
 	struct lb_ports *ports; /* local ports towards the backend; holds a reference */
@@ -46,7 +39,6 @@ struct lb_source {
 	/* Under UDP's lock: the address that the kernel has picked if <own> has no family. */
 	struct lb_addr picked;
 	uint64_t picked_ns;
-	struct lb_udp_lease lease;
 };
 
 /* The sources of a backend. Their addresses never change: a reload makes a new struct. */

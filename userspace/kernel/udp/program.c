@@ -28,8 +28,6 @@ struct lb_udp_program {
 	struct tc_udp *skel;
 	struct lb_graft_table *grafts;
 	struct lb_udp_shared *shared;
-	struct lb_udp_stock *stocks;
-	struct lb_udp_depot *common;
 	struct lb_records ring;
 	/* During lb_udp_program_consume(). */
 	void (*fn)(void *arg, uint32_t entry);
@@ -128,8 +126,6 @@ static int program_load(struct lb_udp_program *p, uint32_t entries, uint32_t buc
 		[LB_UDP_MAP_FLOWS] = {.entries = entries},
 		/* The rest has no pins. */
 		[LB_UDP_MAP_MAX_] = {"lb_udp_shared", .memory = &p->shared},
-		{"lb_udp_stocks", .memory = &p->stocks},
-		{"lb_udp_depot", .memory = &p->common},
 		{},
 	};
 
@@ -208,30 +204,6 @@ int lb_udp_program_start(struct lb_udp_program *p)
 struct lb_udp_shared *lb_udp_program_shared(const struct lb_udp_program *p)
 {
 	return p->shared;
-}
-
-struct lb_udp_stock *lb_udp_program_stocks(const struct lb_udp_program *p)
-{
-	return p->stocks;
-}
-
-struct lb_udp_depot *lb_udp_program_stocks_common(const struct lb_udp_program *p)
-{
-	return p->common;
-}
-
-int lb_udp_program_witness_fd(const struct lb_udp_program *p)
-{
-	return bpf_program__fd(p->skel->progs.tc_udp_witness);
-}
-
-int lb_udp_program_serve(const struct lb_udp_program *p, const struct lb_udp_address *address,
-			 const struct lb_udp_served *served)
-{
-	int fd = bpf_map__fd(p->skel->maps.lb_udp_served);
-
-	return served ? bpf_map_update_elem(fd, address, served, BPF_ANY)
-		      : bpf_map_delete_elem(fd, address);
 }
 
 struct lb_host *lb_udp_program_host(const struct lb_udp_program *p)

@@ -10,7 +10,6 @@
 #include <stdint.h>
 
 #include <lb/udp_offload.h>
-#include <lb/udp_stock.h>
 
 struct lb_graft_table;
 struct lb_host;
@@ -49,11 +48,6 @@ void lb_udp_program_remove(const struct lb_graft_table *t);
 int lb_udp_program_map_fd(const struct lb_udp_program *p, enum lb_udp_map which);
 const struct lb_object *lb_udp_program_object(const struct lb_udp_program *p);
 struct lb_udp_shared *lb_udp_program_shared(const struct lb_udp_program *p);
-/* LB_UDP_STOCKS of them. */
-struct lb_udp_stock *lb_udp_program_stocks(const struct lb_udp_program *p);
-struct lb_udp_depot *lb_udp_program_stocks_common(const struct lb_udp_program *p);
-/* For SO_ATTACH_BPF. */
-int lb_udp_program_witness_fd(const struct lb_udp_program *p);
 struct lb_host *lb_udp_program_host(const struct lb_udp_program *p);
 /* Readable (EPOLLIN) when the program wakes the daemon. */
 int lb_udp_program_ring_fd(const struct lb_udp_program *p);
@@ -61,9 +55,6 @@ int lb_udp_program_ring_fd(const struct lb_udp_program *p);
 /* Hands a slice of the entries in the ring to <fn>. Returns how many. One thread. */
 uint32_t lb_udp_program_consume(struct lb_udp_program *p, void (*fn)(void *arg, uint32_t entry),
 				void *arg);
-/* Lets a stock serve <address>; with NULL none does. 0 or -errno. */
-int lb_udp_program_serve(const struct lb_udp_program *p, const struct lb_udp_address *address,
-			 const struct lb_udp_served *served);
 /* Whether the route to <peer> leads over a bridge with br_netfilter. Any thread. */
 bool lb_udp_program_is_bridged(const struct lb_udp_program *p, const lb_mapped_ip peer);
 /* An lb_routes_write_fn for the struct lb_udp_program <program>. Any thread. */

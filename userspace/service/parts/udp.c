@@ -94,7 +94,6 @@ static int udp_part_workers_ready(struct lb_service *s)
 		.steer = &s->limits.steer,
 		.port_min = s->first->udp.port_min,
 		.port_max = s->first->udp.port_max,
-		.lease_ms = s->first->graft.lease_ms,
 	};
 	struct lb_udp *udp = NULL;
 	int err;

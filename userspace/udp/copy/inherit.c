@@ -15,7 +15,6 @@
 #include "udp/evict.h"
 #include "udp/keep_tracked.h"
 #include "udp/lane.h"
-#include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
 
 #define NS_PER_US 1000ull
@@ -162,9 +161,6 @@ static struct lb_udp *udp_inherit_shard(const struct inherit *in)
 	struct lb_udp *keeper =
 		lb_udp_keeper(u, lb_udp_table_find(t, LB_LEG_BACKEND, &key[LB_LEG_BACKEND]));
 
-	/* An entry that has a port and takes no answers is a prepared one. */
-	if (!keeper && lb_udp_table_has_port(t, &key[LB_LEG_BACKEND]))
-		return u->home;
 	if (!keeper)
 		keeper = lb_udp_keeper(u, lb_udp_table_find(t, LB_LEG_CLIENT, &key[LB_LEG_CLIENT]));
 	return keeper ?: lb_udp_shard_for(u->home, ntohs(key[LB_LEG_BACKEND].own_port));
@@ -193,11 +189,8 @@ static bool udp_inherit_gives_way_to(const struct inherit *in, const struct lb_u
 /* Frees the port of the flow. <e> takes the answers there, or is NULL. Returns 0 or -errno. */
 static int udp_inherit_clear_port(struct inherit *in, struct lb_udp_entry *e)
 {
-	if (!e) {
-		if (lb_udp_table_has_port(&in->udp->opts.table, &in->record.key[LB_LEG_BACKEND]))
-			(void)lb_udp_withdraw(in->udp);
+	if (!e)
 		return 0;
-	}
 	if (e->is_open && udp_inherit_gives_way_to(in, e))
 		return udp_inherit_lose(in, LB_REASON_NO_PORT, -EADDRINUSE);
 	if (e->is_open)
@@ -322,7 +315,7 @@ static int udp_inherit_open(const struct inherit *in)
 	return 0;
 }
 
-/* The client's lane ends at this shard, and the kernel begins no flow for it. */
+/* The client's lane ends at this shard. */
 static int udp_inherit_anew(struct inherit *in)
 {
 	return udp_inherit_clear_client(in) ?: udp_inherit_take_entry(in) ?: udp_inherit_open(in);
@@ -349,12 +342,7 @@ int lb_udp_inherit(struct lb_flow_store *store, const struct lb_copy *copy)
 	err = err ?: udp_inherit_clear_port(&in, at_port);
 	if (!err && !lb_udp_lane_hold_key(u, client))
 		err = -EAGAIN;
-	if (!err) {
-		uint32_t *lock = lb_udp_lock_client(u, client);
-
-		err = udp_inherit_anew(&in);
-		lb_udp_unlock_client(&lock);
-	}
+	err = err ?: udp_inherit_anew(&in);
 	lb_pool_put(&in.backend);
 	return err;
 }

@@ -34,14 +34,14 @@ void lb_udp_conntrack_saw_nat(struct lb_udp_offload *o)
 			 __ATOMIC_RELAXED);
 }
 
-bool lb_udp_conntrack_has_seen_nat(const struct lb_udp_offload *o)
+static bool offload_conntrack_has_seen_nat(const struct lb_udp_offload *o)
 {
 	return lb_loop_now_ms(o->udp->loop) < lb_count_read(&o->udp->common->nat_until_ms);
 }
 
 bool lb_udp_conntrack_may_share(const struct lb_udp_offload *o)
 {
-	return lb_udp_host_forwards(o->host) || lb_udp_conntrack_has_seen_nat(o);
+	return lb_udp_host_forwards(o->host) || offload_conntrack_has_seen_nat(o);
 }
 
 bool lb_udp_conntrack_is_helped(struct lb_udp_offload *o, const struct lb_udp_flow *f)

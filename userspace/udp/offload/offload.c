@@ -18,7 +18,6 @@
 #include "udp/copy/copy.h"
 #include "udp/keep_tracked.h"
 #include "udp/lane.h"
-#include "udp/nat/prepare.h"
 #include "udp/offload/host.h"
 #include "udp/range.h"
 #include "udp/shard.h"
@@ -96,8 +95,7 @@ void lb_udp_offload_note_path(struct lb_udp_entry *e, bool moved)
 		why = LB_WHY_UNSEEN;
 	e->carrier = forwarded ? lb_udp_kernel_path(f) : LB_CARRIER_RELAY;
 	if (forwarded)
-		e->why = f->was_prepared ? LB_WHY_NONE
-					 : lb_rule_why_not(e->rule->config, LB_CARRIER_NAT);
+		e->why = f->was_prepared ? LB_WHY_NONE : lb_rule_why_udp_graft(e->rule->config);
 	else
 		e->why = why ? why : LB_WHY_SHORT;
 }
@@ -173,7 +171,6 @@ void lb_udp_offload_begin(struct lb_udp_entry *e)
 	lb_udp_offload_note_path(e, false);
 	if (!o || offload_why_not(e))
 		return;
-	e->nat_why = lb_udp_note_begun(e);
 	if (!lb_udp_conntrack_is_used(o)) {
 		f->side[LB_LEG_BACKEND].proof = LB_UDP_UNTRANSLATED;
 	} else if (!lb_udp_conntrack_may_share(o)) {
@@ -216,8 +213,6 @@ void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int leg, const struc
 		f->side[leg].proof = LB_UDP_TRANSLATED;
 		lb_udp_conntrack_saw_nat(o);
 	}
-	if (leg == LB_LEG_CLIENT && f->side[LB_LEG_BACKEND].proof == LB_UDP_UNTRANSLATED)
-		lb_udp_grant_lease(e);
 	offload_count_down(&f->side[leg].gate, lb_udp_message_count(m));
 	if (e->opening[leg] || lb_udp_gate_is_open(e, leg) ||
 	    o->opening_count == LB_UDP_OPENING_MAX || offload_why_not(e))
@@ -395,8 +390,6 @@ static void offload_on_change(struct lb_host_subscriber *s, unsigned int subject
 {
 	struct lb_udp_offload *o = lb_container_of(s, struct lb_udp_offload, changes);
 
-	if (subjects & LB_CHANGE_ROUTING & ~LB_CHANGE_NEIGHBOURS)
-		o->udp->routed_ns = lb_loop_now_ns(o->udp->loop);
 	if (!(subjects & LB_CHANGE_FIREWALL))
 		return;
 	__atomic_store_n(&o->udp->common->firewall_ms, lb_loop_now_ms(o->udp->loop),
@@ -418,10 +411,6 @@ static void offload_end_answered(struct lb_udp *u, uint32_t entry)
 	struct lb_udp_entry *e = &u->entries[entry];
 
 	/* A visit may have come first, and the entry may have another flow by now. */
-	if (lb_udp_keeper(u, entry) != u)
-		return;
-	if (e->pick)
-		lb_udp_collect(u);
 	if (lb_udp_keeper(u, entry) == u && e->rule &&
 	    lb_udp_stage_of(lb_udp_state(lb_udp_flow_of(e))) == LB_UDP_ANSWERED)
 		lb_udp_end(e, LB_REASON_DONE, 0);

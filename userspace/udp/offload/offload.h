@@ -100,7 +100,6 @@ void lb_udp_offload_check(struct lb_udp_entry *const *entries, uint32_t count);
 bool lb_udp_conntrack_is_used(const struct lb_udp_offload *o);
 /* Notes that an answer has not come as it left the backend. */
 void lb_udp_conntrack_saw_nat(struct lb_udp_offload *o);
-bool lb_udp_conntrack_has_seen_nat(const struct lb_udp_offload *o);
 /* Whether NAT may have given the addresses of a new flow to a container or to another flow. */
 bool lb_udp_conntrack_may_share(const struct lb_udp_offload *o);
 /* Whether a helper reads the client's side of the new flow <f>. Usually no system call. */

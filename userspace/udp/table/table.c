@@ -73,7 +73,6 @@ bool lb_udp_table_has_port(const struct lb_udp_table *t, const struct lb_udp_key
 	uint32_t tag;
 	const uint32_t *slots = table_slots(t, 1, key, &tag);
 
-	/* Only the daemon links leg 1. */
 	for (uint32_t i = 0; i < LB_UDP_SLOTS; i++) {
 		uint32_t slot = __atomic_load_n(&slots[i], __ATOMIC_ACQUIRE), entry = slot ^ tag;
 
