@@ -80,8 +80,7 @@ int lb_graft_table_attach(struct lb_graft_table *t, char *const *interfaces, siz
 
 struct lb_changes lb_graft_table_follow(struct lb_graft_table *t)
 {
-	if (!t->released)
-		lb_attacher_check(&t->attacher);
+	lb_attacher_check(&t->attacher);
 	lb_graft_foreign_check(t, lb_clock_ms());
 	return lb_host_follow(t->host);
 }

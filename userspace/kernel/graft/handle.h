@@ -54,7 +54,6 @@ struct lb_graft_table {
 	struct lb_attacher attacher;
 	struct lb_host *host; /* any thread may ask it for routes */
 	struct lb_graft_guard guard;
-	bool released; /* lb_graft_table_release() */
 	struct lb_graft_foreign foreign[LB_GRAFT_FOREIGN_MAX];
 	size_t foreign_count;
 	uint64_t foreign_checked_ms;

@@ -358,16 +358,10 @@ void lb_graft_table_close(struct lb_graft_table *t, bool keep)
 	free(t);
 }
 
-void lb_graft_table_release(struct lb_graft_table *t)
-{
-	t->released = true;
-}
-
 int lb_graft_table_reclaim(struct lb_graft_table *t)
 {
 	int r = lb_graft_pin_reclaim(&t->pin, &t->load);
 
-	t->released = false;
 	if (!r)
 		r = lb_graft_entries_adopt(t, t->pin.dir_fd);
 	return r ? r : lb_links_attach_again(t->attacher.links);

@@ -84,8 +84,6 @@ int lb_graft_table_name_fd(const struct lb_graft_table *t);
  * pins stay.
  */
 void lb_graft_table_leave(struct lb_graft_table *t);
-/* Lets another daemon replace the program. Until the reclaim, do not follow the host. */
-void lb_graft_table_release(struct lb_graft_table *t);
 /*
  * Takes the grafts back when the daemon that was to take over has failed: the pin and the filters
  * lead to our program again. 0 or -errno. Only the main thread calls this, while no thread is in
@@ -152,7 +150,8 @@ uint64_t lb_graft_table_count(struct lb_graft_table *t, enum lb_graft_counter wh
 int lb_graft_table_attach(struct lb_graft_table *t, char *const *interfaces, size_t count);
 /*
  * Follows the host (lb_host_follow), and attaches the program where it is missing. Packets that may
- * have missed the program count as LB_CHANGE_LINKS.
+ * have missed the program count as LB_CHANGE_LINKS. Do not call it while another daemon may replace
+ * the program, until the reclaim.
  */
 struct lb_changes lb_graft_table_follow(struct lb_graft_table *t);
 /*

@@ -140,8 +140,6 @@ static void graft_part_release(struct lb_service *s)
 {
 	lb_thread_pause(&s->host);
 	s->released = true;
-	if (s->grafts)
-		lb_graft_table_release(s->graft_table);
 	lb_thread_resume(&s->host);
 	if (s->grafts)
 		graft_part_move(s, true);
