@@ -133,6 +133,8 @@ static int config_build(struct lb_config *config, const struct lb_yaml_node *roo
 
 		config_fill_in(config, root, config->path ? getenv("NUM_ACCEPTORS") : NULL,
 			       notices);
+		if (notices->out_of_memory)
+			return -ENOMEM;
 		has_messages = notices->added != added;
 		r = lb_config_listen_build(config, root, notices);
 		if (!r && !notices->errors && config->path &&

@@ -6,151 +6,10 @@
 #include <string.h>
 
 #include "base/cleanup.h"
-#include "config/config.h"
+#include "config/inherit.h"
 #include "config/schema/schema.h"
 
-/* Pairs of keys that exclude each other. */
-static const char *const rivals[][2] = {
-	{"password", "password_file"},
-	{"send", "send_hex"},
-	{"expect", "expect_hex"},
-	{"steps", "send"},
-	{"steps", "send_hex"},
-	{"steps", "expect"},
-	{"steps", "expect_hex"},
-	{"steps", "expect_lacks"},
-	{"steps", "expect_contains"},
-	{"steps", "expect_pattern"},
-	{"sni", "routes"},
-};
-
-/* Words of keys that hold for both protocols, which only TCP rules inherit. */
-static const char *const tcp_words[][2] = {
-	{"acceleration", "sockmap"}, {"on_down", "keep"}, {"refuse", "reset"}};
-
-struct merger {
-	struct lb_yaml *doc;
-	bool udp;                 /* the protocol of the rule */
-	size_t nodes, text_bytes; /* what all rules have inherited so far */
-	int err;
-};
-
-static struct lb_yaml_node *defaults_new(struct merger *m, enum lb_yaml_kind kind,
-					 const struct lb_yaml_node *at)
-{
-	struct lb_yaml_node *node = m->err ? NULL : lb_yaml_new(m->doc, kind, at);
-
-	if (!node)
-		m->err = -ENOMEM;
-	return node;
-}
-
-static void defaults_add(struct merger *m, struct lb_yaml_node *node, struct lb_yaml_node *key,
-			 struct lb_yaml_node *value)
-{
-	if (!m->err)
-		m->err = lb_yaml_add(node, key, value);
-}
-
-/* --- one rule --------------------------------------------------------------------------------- */
-
-/* Whether <node> has the same meaning as <word> for <key>, which takes words. */
-static bool defaults_means(const struct lb_schema_key *key, const struct lb_yaml_node *node,
-			   const char *word)
-{
-	int is = 0, meant = 0;
-
-	return node && node->kind == LB_YAML_SCALAR && key->type == LB_SCHEMA_WORD &&
-	       !lb_schema_value_parse(key, node->text, node->plain, &is) &&
-	       !lb_schema_value_parse(key, word, true, &meant) && is == meant;
-}
-
-static bool defaults_holds(const struct merger *m, const struct lb_schema_key *key,
-			   const struct lb_yaml_node *value)
-{
-	/* Few UDP servers read a header, and the others would take it for payload. */
-	if (m->udp && !strcmp(key->name, "proxy_protocol"))
-		return false;
-	for (size_t i = 0; m->udp && i < LB_ARRAY_SIZE(tcp_words); i++)
-		if (!strcmp(key->name, tcp_words[i][0]) &&
-		    defaults_means(key, value, tcp_words[i][1]))
-			return false;
-	return !lb_schema_is_foreign(key, m->udp);
-}
-
-/* Whether the rule's mapping <own> leaves no room for an inherited <key> with <value>. */
-static bool defaults_is_displaced(const struct lb_schema_key *key, const struct lb_yaml_node *value,
-				  const struct lb_yaml_node *own)
-{
-	for (size_t i = 0; i < LB_ARRAY_SIZE(rivals); i++)
-		for (size_t which = 0; which < 2; which++)
-			if (!strcmp(key->name, rivals[i][which]) &&
-			    lb_yaml_get(own, rivals[i][!which]))
-				return true;
-	/* An OCSP response is about one certificate. */
-	if (!strcmp(key->name, "ocsp") && lb_yaml_get(own, "cert"))
-		return true;
-	/* A rule that names its own authorities must not lose them silently. */
-	if (!strcmp(key->name, "client_auth") && defaults_means(key, value, "none") &&
-	    lb_yaml_get(own, "client_ca"))
-		return true;
-	return lb_yaml_get(own, key->name) || (key->old_name && lb_yaml_get(own, key->old_name)) ||
-	       (key->implied && own && own->count);
-}
-
-static bool defaults_can_merge(const struct lb_schema_key *key, const struct lb_yaml_node *value)
-{
-	return key && key->block && !key->list && value && value->kind == LB_YAML_MAPPING;
-}
-
-/* Returns the mapping <own>, which may be NULL, with what it inherits from <shared>. */
-static struct lb_yaml_node *defaults_merge(struct merger *m, const struct lb_schema_block *block,
-					   const struct lb_yaml_node *own,
-					   const struct lb_yaml_node *shared)
-{
-	struct lb_yaml_node *merged = defaults_new(m, LB_YAML_MAPPING, own ? own : shared);
-
-	for (size_t i = 0; own && i < own->count; i++) {
-		const struct lb_schema_key *key = lb_schema_find(block, own->keys[i]->text);
-		const struct lb_yaml_node *below = lb_yaml_get(shared, own->keys[i]->text);
-		struct lb_yaml_node *value = own->items[i];
-
-		if (defaults_can_merge(key, value) && defaults_can_merge(key, below) &&
-		    defaults_holds(m, key, below))
-			value = defaults_merge(m, key->block, value, below);
-		defaults_add(m, merged, own->keys[i], value);
-	}
-	for (size_t i = 0; i < shared->count; i++) {
-		const struct lb_schema_key *key = lb_schema_find(block, shared->keys[i]->text);
-		struct lb_yaml_node *value = shared->items[i];
-
-		if (!key || !defaults_holds(m, key, value) ||
-		    defaults_is_displaced(key, value, own))
-			continue;
-		if (defaults_can_merge(key, value)) {
-			value = defaults_merge(m, key->block, NULL, value);
-		} else {
-			m->nodes += value->weight;
-			m->text_bytes += value->text_bytes;
-		}
-		defaults_add(m, merged, shared->keys[i], value);
-	}
-	return merged;
-}
-
-static struct lb_yaml_node *defaults_merge_rule(struct merger *m, struct lb_yaml_node *rule,
-						const struct lb_yaml_node *shared)
-{
-	const struct lb_yaml_node *protocol = lb_yaml_get(rule, "protocol");
-
-	if (rule->kind != LB_YAML_MAPPING)
-		return rule;
-	m->udp = defaults_means(lb_schema_find(&lb_schema_rule, "protocol"),
-				protocol ? protocol : lb_yaml_get(shared, "protocol"), "udp");
-	return defaults_merge(m, &lb_schema_rule, rule, shared);
-}
-
-static struct lb_yaml_node *defaults_merge_rules(struct merger *m, struct lb_yaml_node *rules,
+static struct lb_yaml_node *defaults_merge_rules(struct lb_merger *m, struct lb_yaml_node *rules,
 						 const struct lb_yaml_node *shared,
 						 struct lb_config_notices *notices)
 {
@@ -161,10 +20,10 @@ static struct lb_yaml_node *defaults_merge_rules(struct merger *m, struct lb_yam
 	if (rules->kind == LB_YAML_SCALAR ||
 	    rules->count > lb_schema_find(&lb_schema_root, "rules")->items_max)
 		return rules;
-	merged = defaults_new(m, LB_YAML_SEQUENCE, rules);
+	merged = lb_merger_new(m, LB_YAML_SEQUENCE, rules);
 	for (size_t i = 0; i < (one ? 1 : rules->count) && !m->err; i++) {
-		defaults_add(m, merged, NULL,
-			     defaults_merge_rule(m, one ? rules : rules->items[i], shared));
+		lb_merger_add(m, merged, NULL,
+			      lb_inherit_rule(m, one ? rules : rules->items[i], shared));
 		if (m->nodes <= LB_YAML_NODES_MAX && m->text_bytes <= LB_YAML_TEXT_MAX)
 			continue;
 		lb_config_notices_add(
@@ -203,11 +62,11 @@ static int defaults_note_locations(struct lb_config_notices *notices,
 }
 
 /* Returns <shared> without the keys that tell rules apart, and reports those. */
-static struct lb_yaml_node *defaults_drop_identity(struct merger *m,
+static struct lb_yaml_node *defaults_drop_identity(struct lb_merger *m,
 						   const struct lb_yaml_node *shared,
 						   struct lb_config_notices *notices)
 {
-	struct lb_yaml_node *rest = defaults_new(m, LB_YAML_MAPPING, shared);
+	struct lb_yaml_node *rest = lb_merger_new(m, LB_YAML_MAPPING, shared);
 
 	for (size_t i = 0; i < shared->count; i++) {
 		const struct lb_yaml_node *key = shared->keys[i];
@@ -218,7 +77,7 @@ static struct lb_yaml_node *defaults_drop_identity(struct merger *m,
 					      name ? "defaults.name" : "defaults.listen",
 					      "cannot be shared; each rule needs its own");
 		else
-			defaults_add(m, rest, shared->keys[i], shared->items[i]);
+			lb_merger_add(m, rest, shared->keys[i], shared->items[i]);
 	}
 	return rest;
 }
@@ -231,14 +90,14 @@ static void defaults_warn_of_udp(const struct lb_yaml_node *shared,
 		{"on_down", "keep", "defaults.on_down"},
 		{"proxy_protocol", "v2", "defaults.proxy_protocol"}};
 
-	if (!defaults_means(lb_schema_find(&lb_schema_rule, "protocol"),
-			    lb_yaml_get(shared, "protocol"), "udp"))
+	if (!lb_schema_means(lb_schema_find(&lb_schema_rule, "protocol"),
+			     lb_yaml_get(shared, "protocol"), "udp"))
 		return;
 	for (size_t i = 0; i < LB_ARRAY_SIZE(unshared); i++) {
 		const struct lb_yaml_node *value = lb_yaml_get(shared, unshared[i][0]);
 
-		if (defaults_means(lb_schema_find(&lb_schema_rule, unshared[i][0]), value,
-				   unshared[i][1]))
+		if (lb_schema_means(lb_schema_find(&lb_schema_rule, unshared[i][0]), value,
+				    unshared[i][1]))
 			lb_config_notices_add(
 				notices, LB_CONFIG_WARNING, value->line, value->column,
 				unshared[i][2],
@@ -278,7 +137,7 @@ int lb_config_defaults_apply(struct lb_yaml *doc, struct lb_config_notices *noti
 {
 	const struct lb_yaml_node *old = doc->root;
 	struct lb_yaml_node *key = NULL, *shared = NULL, *root;
-	struct merger m = {.doc = doc};
+	struct lb_merger m = {.doc = doc};
 
 	for (size_t i = 0; old->kind == LB_YAML_MAPPING && i < old->count; i++) {
 		if (!strcmp(old->keys[i]->text, "defaults")) {
@@ -295,14 +154,14 @@ int lb_config_defaults_apply(struct lb_yaml *doc, struct lb_config_notices *noti
 		defaults_warn_of_udp(shared, notices);
 	if (!m.err)
 		m.err = defaults_check(key, shared, notices);
-	root = defaults_new(&m, LB_YAML_MAPPING, old);
+	root = lb_merger_new(&m, LB_YAML_MAPPING, old);
 	for (size_t i = 0; i < old->count && !m.err; i++) {
 		struct lb_yaml_node *value = old->items[i];
 
 		if (!strcmp(old->keys[i]->text, "rules"))
 			value = defaults_merge_rules(&m, value, shared, notices);
 		if (old->keys[i] != key)
-			defaults_add(&m, root, old->keys[i], value);
+			lb_merger_add(&m, root, old->keys[i], value);
 	}
 	if (!m.err)
 		doc->root = root;

@@ -1,13 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/*
- * Merges the top-level mapping `defaults` into each rule of the tree.
- *
- * Mappings are merged key by key at any depth. Lists and single values of a rule replace those of
- * `defaults`. A rule does not inherit:
- *  - keys and values that cannot hold for its protocol;
- *  - `enabled`, if its own mapping has keys: those turn the mapping on;
- *  - a key that excludes one of its own, such as `password_file` beside its `password`.
- */
+/* Merges the top-level mapping `defaults` into each rule of the tree: see config/inherit.h. */
 #ifndef LB_CONFIG_DEFAULTS_H
 #define LB_CONFIG_DEFAULTS_H
 

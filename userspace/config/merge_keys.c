@@ -9,24 +9,6 @@
 #define PATH_BYTES 160
 #define LOST_BYTES 200
 
-static const struct lb_yaml_node *merged_get(const struct lb_yaml_node *map,
-					     const struct lb_schema_key *key)
-{
-	const struct lb_yaml_node *value = lb_yaml_get(map, key->name);
-
-	return value || !key->old_name ? value : lb_yaml_get(map, key->old_name);
-}
-
-static bool merged_is_off(const struct lb_schema_block *block, const struct lb_yaml_node *map)
-{
-	const struct lb_schema_key *key = lb_schema_find(block, "enabled");
-	const struct lb_yaml_node *value = lb_yaml_get(map, "enabled");
-	bool enabled = true;
-
-	return key && value && value->kind == LB_YAML_SCALAR &&
-	       !lb_schema_value_parse(key, value->text, value->plain, &enabled) && !enabled;
-}
-
 /* Whether <own> plainly means to replace <loser>: it is empty or off, or another kind of check. */
 static bool merged_is_deliberate(const struct lb_schema_block *block,
 				 const struct lb_yaml_node *own, const struct lb_yaml_node *loser)
@@ -34,7 +16,7 @@ static bool merged_is_deliberate(const struct lb_schema_block *block,
 	const struct lb_yaml_node *is = lb_yaml_get(own, "protocol");
 	const struct lb_yaml_node *was = lb_yaml_get(loser, "protocol");
 
-	return !own->count || merged_is_off(block, own) ||
+	return !own->count || lb_schema_is_switched_off(block, own) ||
 	       (is && was && is->text && was->text && strcmp(is->text, was->text) != 0);
 }
 
@@ -52,7 +34,8 @@ static void merged_list_lost(const struct lb_schema_block *block, const struct l
 		return;
 	for (size_t i = 0; i < block->count; i++) {
 		const struct lb_schema_key *key = &block->keys[i];
-		const struct lb_yaml_node *is = merged_get(own, key), *was = merged_get(loser, key);
+		const struct lb_yaml_node *is = lb_schema_get(own, key),
+					  *was = lb_schema_get(loser, key);
 		char name[PATH_BYTES];
 		size_t used = strlen(lost);
 

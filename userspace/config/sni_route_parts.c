@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "base/cleanup.h"
-#include "config/sni_route_node.h"
+#include "config/inherit.h"
 #include "config/sni_routes.h"
 
 #define KEY_BYTES 256
@@ -148,13 +148,16 @@ void lb_config_each_part(struct lb_rule_config *rule, size_t index, const struct
 		LB_AUTO(lb_config_notices_fini) struct lb_config_notices own = {0};
 		const struct lb_yaml_node *merged;
 		struct lb_rule_config part;
-		struct lb_sni_route_node space;
+		LB_AUTO(lb_yaml_free) struct lb_yaml *space = NULL;
 		char path[KEY_BYTES / 4];
 
 		serves = serves || !rule->sni[i].has_settings;
 		if (!rule->sni[i].has_settings)
 			continue;
-		merged = lb_sni_route_node_merge(&space, rule, node, i);
+		merged = lb_inherit_route(&space, rule, node, i);
+		notices->out_of_memory |= !merged;
+		if (!merged)
+			break;
 		lb_config_sni_route_as_rule(&part, rule, &rule->sni[i]);
 		fn(arg, &part, index, merged, &own);
 		lb_config_sni_route_keep(&rule->sni[i], &part);

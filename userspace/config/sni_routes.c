@@ -11,7 +11,7 @@
 #include <string.h>
 
 #include "base/cleanup.h"
-#include "config/sni_route_node.h"
+#include "config/inherit.h"
 
 /* Copies the members that struct lb_sni_config and struct lb_rule_config both have as settings. */
 #define COPY_SETTINGS(to, from)                                                    \
@@ -242,12 +242,15 @@ void lb_config_sni_routes_inherit(struct lb_rule_config *rule, size_t index,
 	for (size_t i = 0; i < rule->sni_count && *bytes <= LB_YAML_TEXT_MAX; i++) {
 		LB_AUTO(lb_config_notices_fini) struct lb_config_notices said = {0};
 		const struct lb_yaml_node *merged;
-		struct lb_sni_route_node space;
+		LB_AUTO(lb_yaml_free) struct lb_yaml *space = NULL;
 
 		routes_note_settings(rule, &rule->sni[i]);
 		if (!rule->sni[i].has_settings)
 			continue;
-		merged = lb_sni_route_node_merge(&space, rule, node, i);
+		merged = lb_inherit_route(&space, rule, node, i);
+		notices->out_of_memory |= !merged;
+		if (!merged)
+			break;
 		*bytes += routes_read_settings(rule, &rule->sni[i], merged, &said);
 		routes_report(&said, rule, index, i, notices);
 		if (*bytes > LB_YAML_TEXT_MAX)

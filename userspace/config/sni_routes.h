@@ -7,14 +7,6 @@
 #include "config/schema/schema.h"
 
 /*
- * The keys of an entry of `sni`, and those of an entry of `routes`, which has more conditions.
- * Field offsets are relative to struct lb_sni_config.
- */
-extern const struct lb_schema_block lb_schema_sni_route, lb_schema_route;
-/* Whether <key> is one that a route takes from its rule, unless it has the key itself. */
-bool lb_schema_is_inherited(const struct lb_schema_key *key);
-
-/*
  * Gives each route of <rule> that has settings its values in effect: its own keys merged over the
  * rule's. <node> is rule number <index> in the tree. *<bytes> counts what all routes have copied.
  */

@@ -9,7 +9,6 @@
 #include <cmocka.h>
 
 #include "base/cleanup.h"
-#include "config/sni_route_node.h"
 
 #include "support.h"
 
@@ -150,30 +149,6 @@ static void the_keys_of_a_route_leave_its_rule_alone(void **state)
 	}
 }
 
-/* Returns how many mappings the merge of <key> may need. */
-static size_t check_inherited_block(const struct lb_schema_key *key)
-{
-	size_t mappings = 1;
-
-	if (!key->block || key->list)
-		return 0;
-	assert_true(key->block->count < LB_SNI_ROUTE_NODE_KEYS);
-	for (size_t i = 0; i < key->block->count; i++)
-		mappings += check_inherited_block(&key->block->keys[i]);
-	return mappings;
-}
-
-static void the_schema_fits_the_merge(void **state)
-{
-	size_t mappings = 1;
-
-	assert_true(lb_schema_rule.count <= LB_SNI_ROUTE_NODE_KEYS);
-	for (size_t i = 0; i < lb_schema_sni_route.count; i++)
-		if (lb_schema_is_inherited(&lb_schema_sni_route.keys[i]))
-			mappings += check_inherited_block(&lb_schema_sni_route.keys[i]);
-	assert_true(mappings <= LB_SNI_ROUTE_NODE_MAPPINGS);
-}
-
 static void routes_cannot_multiply_a_small_file_without_bounds(void **state)
 {
 	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
@@ -202,7 +177,6 @@ int main(void)
 		cmocka_unit_test(a_route_has_its_keys_merged_over_those_of_its_rule),
 		cmocka_unit_test(the_canonical_form_gives_a_route_the_same_settings),
 		cmocka_unit_test(the_keys_of_a_route_leave_its_rule_alone),
-		cmocka_unit_test(the_schema_fits_the_merge),
 		cmocka_unit_test(routes_cannot_multiply_a_small_file_without_bounds),
 	};
 

@@ -8,7 +8,6 @@
 #include "config/config.h"
 #include "config/hidden.h"
 #include "config/schema/schema.h"
-#include "config/sni_routes.h"
 
 /* Space for a field of any scalar type. */
 union any_value {

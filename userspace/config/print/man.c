@@ -6,7 +6,6 @@
 #include <string.h>
 
 #include "config/schema/schema.h"
-#include "config/sni_routes.h"
 
 static const char intro[] =
 	".\\\" SPDX-License-Identifier: MIT\n"

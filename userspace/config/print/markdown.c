@@ -8,7 +8,6 @@
 #include <string.h>
 
 #include "config/schema/schema.h"
-#include "config/sni_routes.h"
 
 static const char intro[] =
 	"# Configuration\n"

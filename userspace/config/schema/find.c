@@ -3,7 +3,6 @@
 #include <string.h>
 
 #include "config/schema/schema.h"
-#include "config/sni_routes.h"
 
 #define PATH_BYTES 160
 
@@ -22,6 +21,14 @@ const struct lb_schema_key *lb_schema_find(const struct lb_schema_block *block, 
 			return key;
 	}
 	return NULL;
+}
+
+const struct lb_yaml_node *lb_schema_get(const struct lb_yaml_node *map,
+					 const struct lb_schema_key *key)
+{
+	const struct lb_yaml_node *value = lb_yaml_get(map, key->name);
+
+	return value || !key->old_name ? value : lb_yaml_get(map, key->old_name);
 }
 
 bool lb_schema_is_disabled(const struct lb_schema_block *block, const void *base)

@@ -153,6 +153,20 @@ static void read_complain_unknown(struct reader *r, const struct lb_schema_block
 
 /* --- values ----------------------------------------------------------------------------------- */
 
+bool lb_schema_means(const struct lb_schema_key *key, const struct lb_yaml_node *node,
+		     const char *word)
+{
+	union {
+		int word;
+		bool truth;
+	} is = {0}, meant = {0};
+
+	return node && node->kind == LB_YAML_SCALAR &&
+	       (key->type == LB_SCHEMA_WORD || key->type == LB_SCHEMA_BOOL) &&
+	       !lb_schema_value_parse(key, node->text, node->plain, &is) &&
+	       !lb_schema_value_parse(key, word, true, &meant) && is.word == meant.word;
+}
+
 /* Warns about a value that the key has accepted, but that is probably a mistake. */
 static void read_doubt(struct reader *r, const struct lb_schema_key *key,
 		       const struct lb_yaml_node *node)
@@ -359,16 +373,11 @@ static void read_absent(struct reader *r, const struct lb_schema_key *key,
 
 /* --- blocks ----------------------------------------------------------------------------------- */
 
-/* True when the block has `enabled: false`. Another function reports an invalid `enabled`. */
-static bool read_is_switched_off(const struct lb_schema_block *block,
-				 const struct lb_yaml_node *node)
+bool lb_schema_is_switched_off(const struct lb_schema_block *block, const struct lb_yaml_node *node)
 {
 	const struct lb_schema_key *key = lb_schema_find(block, "enabled");
-	const struct lb_yaml_node *value = lb_yaml_get(node, "enabled");
-	bool enabled = true;
 
-	return key && value && value->kind == LB_YAML_SCALAR &&
-	       !lb_schema_value_parse(key, value->text, value->plain, &enabled) && !enabled;
+	return key && lb_schema_means(key, lb_yaml_get(node, "enabled"), "false");
 }
 
 /* Reads a scalar in place of a mapping: "10.0.0.1:80" stands for {addr: "10.0.0.1:80"}. */
@@ -422,7 +431,7 @@ static void read_block(struct reader *r, const struct lb_schema_block *block,
 					    : NULL);
 		return;
 	}
-	if (!node || read_is_switched_off(block, node))
+	if (!node || lb_schema_is_switched_off(block, node))
 		active = false;
 	for (size_t i = 0; node && i < node->count; i++) {
 		const char *name = node->keys[i]->text;

@@ -3,7 +3,6 @@
 #include "config/config.h"
 #include "config/schema/rows.h"
 #include "config/schema/words.h"
-#include "config/sni_routes.h"
 
 static const struct lb_schema_key backend_tls_keys[] = {
 	{SWITCH(lb_backend_tls_config), .help = "Encrypt connections to backends with TLS."},

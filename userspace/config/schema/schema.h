@@ -122,9 +122,19 @@ struct lb_schema_block {
 extern const struct lb_schema_block lb_schema_root;
 /* The keys of a rule. Field offsets are relative to struct lb_rule_config. */
 extern const struct lb_schema_block lb_schema_rule;
+/*
+ * The keys of an entry of `sni`, and those of an entry of `routes`, which has more conditions.
+ * Field offsets are relative to struct lb_sni_config.
+ */
+extern const struct lb_schema_block lb_schema_sni_route, lb_schema_route;
+/* Whether <key> is one that a route takes from its rule, unless it has the key itself. */
+bool lb_schema_is_inherited(const struct lb_schema_key *key);
 
 /* Returns the key with the name or the old name <name>; NULL when the block has no such key. */
 const struct lb_schema_key *lb_schema_find(const struct lb_schema_block *block, const char *name);
+/* Like lb_yaml_get(), for the name or the old name of <key>. */
+const struct lb_yaml_node *lb_schema_get(const struct lb_yaml_node *map,
+					 const struct lb_schema_key *key);
 /* Returns the key of the block that is spelled most like <name>, as a hint; NULL: none is close. */
 const char *lb_schema_nearest(const struct lb_schema_block *block, const char *name);
 /* True when <text> is <word>, which is in lower case, in any case and with few typing errors. */
@@ -237,6 +247,13 @@ const char *lb_schema_advise(const struct lb_schema_block *block, const char *pa
 const char *lb_schema_as_list(const char *text, char *buf, size_t size);
 
 /* --- schema/read.c: a tree -> structs --------------------------------------------------------- */
+
+/* Whether <node>, which may be NULL, means the same as <word>. <key> takes words, or is a bool. */
+bool lb_schema_means(const struct lb_schema_key *key, const struct lb_yaml_node *node,
+		     const char *word);
+/* True when the mapping <node> has `enabled: false`. The reader reports an invalid `enabled`. */
+bool lb_schema_is_switched_off(const struct lb_schema_block *block,
+			       const struct lb_yaml_node *node);
 
 /*
  * Fills the zeroed struct at <base> from <node>, defaults included. All errors go to <notices>; use
