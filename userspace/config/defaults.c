@@ -36,6 +36,21 @@ static struct lb_yaml_node *defaults_merge_rules(struct lb_merger *m, struct lb_
 	return merged;
 }
 
+/* <written> and <merged> are the top level before and after the merge. */
+static void defaults_warn_of_defeats(const struct lb_yaml_node *written,
+				     const struct lb_yaml_node *merged,
+				     struct lb_config_notices *notices)
+{
+	const struct lb_yaml_node *own = lb_yaml_get(written, "rules"),
+				  *all = lb_yaml_get(merged, "rules");
+	char path[32];
+
+	for (size_t i = 0; lb_yaml_at(own, i); i++) {
+		snprintf(path, sizeof(path), "rules[%zu]", i);
+		lb_inherit_warn(lb_yaml_at(own, i), lb_yaml_at(all, i), path, notices);
+	}
+}
+
 /* --- the mapping itself ----------------------------------------------------------------------- */
 
 static void defaults_note_tree(struct lb_config_notices *notices, const struct lb_yaml_node *node)
@@ -146,8 +161,10 @@ int lb_config_defaults_apply(struct lb_yaml *doc, struct lb_config_notices *noti
 		}
 	}
 	/* The reader refuses what is no mapping. */
-	if (!shared || shared->kind != LB_YAML_MAPPING)
+	if (!shared || shared->kind != LB_YAML_MAPPING) {
+		defaults_warn_of_defeats(old, old, notices);
 		return 0;
+	}
 	m.err = defaults_note_locations(notices, shared);
 	shared = defaults_drop_identity(&m, shared, notices);
 	if (!m.err)
@@ -163,7 +180,9 @@ int lb_config_defaults_apply(struct lb_yaml *doc, struct lb_config_notices *noti
 		if (old->keys[i] != key)
 			lb_merger_add(&m, root, old->keys[i], value);
 	}
-	if (!m.err)
-		doc->root = root;
-	return m.err;
+	if (m.err)
+		return m.err;
+	defaults_warn_of_defeats(old, root, notices);
+	doc->root = root;
+	return 0;
 }

@@ -166,3 +166,65 @@ const struct lb_yaml_node *lb_inherit_route(struct lb_yaml **space,
 	m.doc->root = inherit_merge(&m, lb_schema_find(&lb_schema_root, "rules"), settings, node);
 	return m.err ? NULL : m.doc->root;
 }
+
+/* --- warnings --------------------------------------------------------------------------------- */
+
+#define PATH_BYTES 128
+
+/* A key in the tree. */
+struct found {
+	const struct lb_yaml_node *key;
+	bool from_anchor;
+	char path[PATH_BYTES];
+};
+
+/*
+ * Whether <map> has the key at <path> in effect, with the value <word> or, for NULL, any but an empty
+ * list. In a list of mappings, the first one with the key counts. Appends to ret->path.
+ */
+static bool inherit_find(const struct lb_schema_block *block, const struct lb_yaml_node *map,
+			 const char *const *path, const char *word, struct found *ret)
+{
+	const struct lb_yaml_node *value = lb_yaml_get(map, *path);
+	const size_t used = strlen(ret->path);
+	const struct lb_schema_key *key;
+
+	if (!value || lb_schema_is_switched_off(block, map))
+		return false;
+	key = lb_schema_find(block, *path);
+	if (!path[1]) {
+		ret->key = lb_yaml_get_key(map, *path);
+		ret->from_anchor = lb_yaml_is_before(ret->key, map);
+		snprintf(ret->path + used, PATH_BYTES - used, "%s", *path);
+		return word ? lb_schema_means(key, value, word) : lb_yaml_at(value, 0) != NULL;
+	}
+	for (size_t i = 0; lb_yaml_at(value, i); i++) {
+		snprintf(ret->path + used, PATH_BYTES - used, key->list ? "%s[%zu]." : "%s.", *path,
+			 i);
+		if (inherit_find(key->block, lb_yaml_at(value, i), path + 1, word, ret))
+			return true;
+	}
+	return false;
+}
+
+void lb_inherit_warn(const struct lb_yaml_node *own, const struct lb_yaml_node *merged,
+		     const char *path, struct lb_config_notices *notices)
+{
+	for (const struct lb_schema_defeat *d = lb_schema_defeats; d->effect; d++) {
+		struct found loser = {}, winner = {}, written = {};
+		char key[2 * PATH_BYTES];
+
+		if (!inherit_find(&lb_schema_rule, merged, d->inherited, d->word, &winner) ||
+		    !inherit_find(&lb_schema_rule, own, d->own, NULL, &loser))
+			continue;
+		/* An author who writes both keys in one place means them. */
+		if (inherit_find(&lb_schema_rule, own, d->inherited, NULL, &written) &&
+		    (!written.from_anchor || loser.from_anchor))
+			continue;
+		snprintf(key, sizeof(key), "%s.%s", path, loser.path);
+		lb_config_notices_add(notices, LB_CONFIG_WARNING, loser.key->line,
+				      loser.key->column, key,
+				      "%s, because %s%s%s is inherited; set that key here too",
+				      d->effect, winner.path, d->word ? ": " : "", d->word ?: "");
+	}
+}

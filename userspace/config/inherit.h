@@ -44,4 +44,11 @@ const struct lb_yaml_node *lb_inherit_route(struct lb_yaml **space,
 					    const struct lb_rule_config *rule,
 					    const struct lb_yaml_node *node, size_t route);
 
+/*
+ * Warns where a key that the rule or route <own> has inherited defeats one of its own. What `<<`
+ * brings counts as inherited too. <merged> has all keys in effect, and <path> is like "rules[3]".
+ */
+void lb_inherit_warn(const struct lb_yaml_node *own, const struct lb_yaml_node *merged,
+		     const char *path, struct lb_config_notices *notices);
+
 #endif

@@ -180,15 +180,14 @@ static size_t routes_read_key(struct lb_sni_config *sni, struct lb_rule_config *
  * Both the rule and the route have been read before, with their messages. Only one error is new: a
  * key without a value, in a block that the route turns on.
  */
-static void routes_report(const struct lb_config_notices *said, const struct lb_rule_config *rule,
-			  size_t index, size_t route, struct lb_config_notices *notices)
+static void routes_report(const struct lb_config_notices *said, const char *path,
+			  struct lb_config_notices *notices)
 {
 	for (size_t i = 0; i < said->count; i++) {
 		const struct lb_config_notice *n = &said->items[i];
 		char key[256];
 
-		snprintf(key, sizeof(key), "rules[%zu].%s[%zu].%s", index,
-			 lb_config_routes_key(rule), route, n->key ? n->key : "");
+		snprintf(key, sizeof(key), "%s.%s", path, n->key ? n->key : "");
 		if (n->severity == LB_CONFIG_ERROR)
 			lb_config_notices_add(notices, n->severity, n->line, n->column, key, "%s",
 					      n->text);
@@ -241,18 +240,21 @@ void lb_config_sni_routes_inherit(struct lb_rule_config *rule, size_t index,
 {
 	for (size_t i = 0; i < rule->sni_count && *bytes <= LB_YAML_TEXT_MAX; i++) {
 		LB_AUTO(lb_config_notices_fini) struct lb_config_notices said = {0};
-		const struct lb_yaml_node *merged;
 		LB_AUTO(lb_yaml_free) struct lb_yaml *space = NULL;
+		const struct lb_yaml_node *merged = lb_inherit_route(&space, rule, node, i);
+		const char *list = lb_config_routes_key(rule);
+		char path[64];
 
-		routes_note_settings(rule, &rule->sni[i]);
-		if (!rule->sni[i].has_settings)
-			continue;
-		merged = lb_inherit_route(&space, rule, node, i);
 		notices->out_of_memory |= !merged;
 		if (!merged)
 			break;
+		snprintf(path, sizeof(path), "rules[%zu].%s[%zu]", index, list, i);
+		lb_inherit_warn(lb_yaml_at(lb_yaml_get(node, list), i), merged, path, notices);
+		routes_note_settings(rule, &rule->sni[i]);
+		if (!rule->sni[i].has_settings)
+			continue;
 		*bytes += routes_read_settings(rule, &rule->sni[i], merged, &said);
-		routes_report(&said, rule, index, i, notices);
+		routes_report(&said, path, notices);
 		if (*bytes > LB_YAML_TEXT_MAX)
 			lb_config_notices_add(notices, LB_CONFIG_ERROR, merged->line,
 					      merged->column, NULL,

@@ -50,6 +50,20 @@ static inline struct lb_config *loaded(const char *text, struct lb_config_notice
 	return config;
 }
 
+/* Fails unless <text> loads with one warning that contains <words>, or for NULL with none. */
+static inline void assert_warning(const char *text, const char *words)
+{
+	struct lb_config_notices notices = {0};
+	struct lb_config *config = loaded(text, &notices);
+	char *said = listed(&notices);
+
+	if (notices.warnings != (words != NULL) || (words && !strstr(said, words)))
+		fail_msg("%s\ngives: %s", text, said);
+	free(said);
+	lb_config_free(&config);
+	lb_config_notices_fini(&notices);
+}
+
 /*
  * Returns the whole file and a NUL behind it. The caller frees it. NULL: the file cannot be read.
  */

@@ -135,6 +135,11 @@ static void effect_check_escapes(const struct check *c)
 
 static void effect_check_tls(const struct check *c)
 {
+	const struct lb_tls_config *tls = &c->config->tls;
+
+	if (tls->enabled && tls->client_auth == LB_CLIENT_AUTH_REQUIRED && !tls->client_ca)
+		effect_warn_given(c, "tls", "client_auth",
+				  "does nothing without client_ca, so clients need no certificate");
 	if (!lb_config_uses_tls(c->config) && !lb_config_routes_add_tls(c->config) &&
 	    c->config->missing_close_notify == LB_MISSING_CLOSE_NOTIFY_FIN)
 		effect_warn_given(c, NULL, "missing_close_notify",

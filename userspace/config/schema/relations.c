@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See relations.h. Files rely on what they inherit, so no row may be added for released keys. */
+/* See relations.h. Files rely on what they inherit, so released keys can only get a warning. */
 #include "config/schema/relations.h"
 
 #include <stddef.h>
@@ -41,4 +41,31 @@ const struct lb_schema_tcp_value lb_schema_tcp_values[] = {
 	/* Few UDP servers read a header, and the others would take it for payload. */
 	{"proxy_protocol"},
 	{NULL},
+};
+
+#define ANONYMOUS    "clients without a certificate are served"
+#define ANY_CERT     "any certificate is accepted"
+#define ANY_NAME     "certificates for any name are accepted"
+#define MORE_CLIENTS "the clients of both lists are allowed"
+#define CHECK_TLS    "health_check", "tls_settings"
+
+const struct lb_schema_defeat lb_schema_defeats[] = {
+	{{"tls", "client_ca"}, {"tls", "client_auth"}, "optional", ANONYMOUS},
+	{{"tls", "client_ca"}, {"tls", "client_auth"}, "none", ANONYMOUS},
+	{{"tls", "client_crl"}, {"tls", "client_auth"}, "none", ANONYMOUS},
+	{{"allow_list"}, {"allow_list_file"}, NULL, MORE_CLIENTS},
+	{{"allow_list_file"}, {"allow_list"}, NULL, MORE_CLIENTS},
+	/* `backend_tls.ignore_verify` gets a warning wherever it stands. */
+	{{"backend_tls", "name"}, {"backend_tls", "verify_name"}, "false", ANY_NAME},
+	{{"backend_tls", "name"},
+	 {"backend_tls", "send_name"},
+	 "client",
+	 "the client's name counts"},
+	{{"backends", "tls_name"}, {"backend_tls", "verify_name"}, "false", ANY_NAME},
+	{{"backends", "tls_name"}, {"backend_tls", "name"}, NULL, "another name counts"},
+	{{CHECK_TLS, "ca"}, {CHECK_TLS, "ignore_verify"}, "true", ANY_CERT},
+	{{CHECK_TLS, "crl"}, {CHECK_TLS, "ignore_verify"}, "true", ANY_CERT},
+	{{CHECK_TLS, "name"}, {CHECK_TLS, "ignore_verify"}, "true", ANY_CERT},
+	{{CHECK_TLS, "name"}, {CHECK_TLS, "verify_name"}, "false", ANY_NAME},
+	{{NULL}},
 };

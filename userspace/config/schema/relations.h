@@ -23,4 +23,16 @@ extern const struct lb_schema_tcp_value {
 	const char *word; /* NULL: any */
 } lb_schema_tcp_values[]; /* ends with NULL */
 
+#define LB_SCHEMA_PATH_MAX 4 /* keys of a path, with the NULL at its end */
+
+/*
+ * A key that is inherited although it defeats an own one, which gets a warning. Paths begin at the
+ * rule or route.
+ */
+extern const struct lb_schema_defeat {
+	const char *own[LB_SCHEMA_PATH_MAX], *inherited[LB_SCHEMA_PATH_MAX];
+	const char *word; /* only this value has the effect; NULL: any */
+	const char *effect;
+} lb_schema_defeats[]; /* ends with NULL */
+
 #endif
