@@ -171,12 +171,52 @@ static void routes_cannot_multiply_a_small_file_without_bounds(void **state)
 	assert_non_null(strstr(notices.items[0].text, "too large: the routes inherit"));
 }
 
+#define TO         "backends: [\"10.0.0.1:1\"]"
+#define NO_NAME    "{names: [a.org], refuse: true}"
+#define NO_TEXT    "{name: a, first_bytes: [GET /a], refuse: true}"
+#define THEN(keys) ", {name: b, " keys "}]"
+
+static void a_refusal_that_a_pause_avoids_gets_a_warning(void **state)
+{
+	static const char *const cases[][2] = {
+		{"routes: [" NO_NAME "], " TO, "routes[0].refuse: a client that pauses"},
+		{"routes: [" NO_TEXT "], " TO, "backends of the rule"},
+		{"routes: [{name: a, match: [{alpn: h2}], refuse: true}], " TO, "of the rule"},
+		{"routes: [{name: a, sends: other, refuse: true}], " TO, "of the rule"},
+		{"routes: [{name: a, sends: nothing, refuse: true}], " TO},
+		{"routes: [{name: a, clients: 10.0.0.0/8, refuse: true}], " TO},
+		{"routes: [" NO_NAME THEN("clients: 10.0.0.0/8, " TO), "backends of b"},
+		{"routes: [" NO_NAME THEN("first_bytes_hex: \"1603\", " TO), "backends of b"},
+		{"routes: [" NO_NAME THEN("sends: tls, " TO)},
+		{"routes: [" NO_NAME THEN("sends: nothing, " TO)},
+		{"routes: [" NO_NAME THEN("sends: nothing, refuse: true") ", " TO, "of the rule"},
+		{"routes: [" NO_NAME THEN("sends: [nothing, other], refuse: true") ", " TO},
+		{"routes: [" NO_TEXT THEN("sends: other, " TO), "backends of b"},
+		{"routes: [" NO_TEXT THEN("first_bytes: GET, " TO), "backends of b"},
+		{"routes: [" NO_TEXT THEN("first_bytes: SSH-, " TO)},
+		{"tls: {cert: a}, routes: [" NO_NAME "], " TO},
+		{"tls: {cert: a}, routes: [" NO_NAME THEN("tls: {enabled: false}, " TO), "of b"},
+		{"tls: {cert: a}, routes: [" NO_TEXT THEN("names: b.org, " TO), "of b"},
+		{"sni: [" NO_NAME "], " TO},
+		{"without_tls: forward_silent, sni: [" NO_NAME "], " TO, "refuses its name"},
+		{"without_tls: forward_silent, sni: [" NO_NAME THEN("names: '*', refuse: true")},
+	};
+	char text[256];
+
+	for (size_t i = 0; i < LB_ARRAY_SIZE(cases); i++) {
+		snprintf(text, sizeof(text), "rules: [{name: r, listen: \":443\", %s}]",
+			 cases[i][0]);
+		assert_warning(text, cases[i][1]);
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(a_route_has_its_keys_merged_over_those_of_its_rule),
 		cmocka_unit_test(the_canonical_form_gives_a_route_the_same_settings),
 		cmocka_unit_test(the_keys_of_a_route_leave_its_rule_alone),
+		cmocka_unit_test(a_refusal_that_a_pause_avoids_gets_a_warning),
 		cmocka_unit_test(routes_cannot_multiply_a_small_file_without_bounds),
 	};
 

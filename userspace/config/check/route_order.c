@@ -2,10 +2,12 @@
 /*
  * Finds entries of `routes` that get no client, because one earlier entry takes all of them.
  * Several earlier entries may have that effect together, which is not searched for. This file must
- * never warn about a route that a client can reach.
+ * never say so of a route that a client can reach. It also finds refusals that a client avoids by
+ * waiting until `timeouts.inspect_ms` is over.
  */
 #include <string.h>
 #include <strings.h>
+#include <sys/param.h>
 
 #include "config/check/check.h"
 #include "config/sni_routes.h"
@@ -165,11 +167,147 @@ static const char *order_hindrance(struct order *o, const struct lb_sni_config *
 	return NULL;
 }
 
+/* --- clients that pause ----------------------------------------------------------------------- */
+
+#define TLS_HANDSHAKE 0x16 /* the first byte of a ClientHello */
+
+/* A client that a route would refuse, if the client did not pause. */
+struct slow {
+	const struct lb_route_match *refused; /* the conditions that it avoids */
+	enum lb_sends sent;                   /* nothing, or other: the beginning of its data */
+	bool decrypted;                       /* it pauses after the handshake */
+};
+
+/* Which of such clients some conditions take. The least of several says what all of them take. */
+enum share { NONE, SOME, ALL };
+
+static bool order_is_avoided(const struct slow *c)
+{
+	const unsigned int sends = lb_match_sends(c->refused);
+
+	return lb_match_texts_count(c->refused) ||
+	       (!c->decrypted && lb_match_needs_hello(c->refused)) ||
+	       (sends & ~(1u << LB_SENDS_NOTHING) && !(sends & 1u << c->sent));
+}
+
+/* Whether the client can send one of the texts of <m> before its pause. */
+static bool order_begins_alike(struct order *o, const struct lb_route_match *m,
+			       const struct slow *c)
+{
+	for (size_t i = 0; c->sent == LB_SENDS_OTHER && i < lb_match_texts_count(m); i++) {
+		o->pairs += 1 + lb_match_texts_count(c->refused);
+		if (!lb_match_needs_payload(c->refused) &&
+		    lb_match_text(m, i)->data[0] == TLS_HANDSHAKE)
+			return true;
+		for (size_t j = 0; j < lb_match_texts_count(c->refused); j++)
+			if (order_text_covers(m, i, c->refused, j))
+				return true;
+	}
+	return false;
+}
+
+/* <sends> has a bit for each word that `sends` must have, if <m> has that key. */
+static enum share order_match_share(struct order *o, const struct lb_route_match *m,
+				    const struct slow *c, unsigned int sends)
+{
+	const bool hello = lb_match_needs_hello(m);
+
+	o->pairs++;
+	if (c->decrypted && lb_match_sends(m) & 1u << LB_SENDS_TLS)
+		sends = 0;
+	if ((hello && !c->decrypted) || (m->sends_count && sends & ~lb_match_sends(m)))
+		return NONE;
+	if (lb_match_texts_count(m))
+		return order_begins_alike(o, m, c) ? SOME : NONE;
+	return hello || m->clients_count ? SOME : ALL;
+}
+
+static enum share order_share(struct order *o, const struct lb_sni_config *route,
+			      const struct slow *c, unsigned int sends)
+{
+	enum share own = order_match_share(o, &route->when, c, sends);
+	enum share any = route->match_count ? NONE : ALL;
+
+	for (size_t i = 0; i < route->match_count; i++) {
+		enum share one = order_match_share(o, &route->match[i], c, sends);
+
+		any = MAX(any, one);
+	}
+	return MIN(own, any);
+}
+
+/*
+ * Returns the name of what serves <c> although route number <refusing> should keep it from there;
+ * NULL: nothing does. Before the handshake, a route that terminates TLS waits for the ClientHello.
+ */
+static const char *order_find_exposed(struct order *o, size_t refusing, const struct slow *c)
+{
+	const unsigned int late = 1u << c->sent;
+	const unsigned int prompt =
+		1u << (lb_match_needs_payload(c->refused) ? LB_SENDS_OTHER : LB_SENDS_TLS);
+
+	for (size_t i = 0; i < o->rule->sni_count; i++) {
+		const struct lb_sni_config *route = &o->rule->sni[i];
+
+		if (c->decrypted ? route->has_tls : lb_config_route_terminates(o->rule, route))
+			continue;
+		if (o->pairs > PAIRS_MAX)
+			return NULL;
+		if (i > refusing && !route->refuse &&
+		    order_share(o, route, c, late | prompt) != NONE)
+			return lb_config_sni_route_name(route);
+		if (order_share(o, route, c, late) == ALL)
+			return NULL;
+	}
+	return o->rule->backends_count && c->decrypted == o->rule->tls.enabled ? "the rule" : NULL;
+}
+
+/* The same for all clients that the route refuses. */
+static const char *order_find_way_around(struct order *o, size_t refusing)
+{
+	const struct lb_sni_config *route = &o->rule->sni[refusing];
+	const char *exposed = NULL;
+
+	for (size_t set = 0; route->refuse && set <= route->match_count; set++) {
+		struct slow c = {.refused = lb_route_match_at(route, set)};
+
+		c.decrypted = lb_config_route_terminates(o->rule, route) &&
+			      lb_match_needs_payload(c.refused);
+		for (c.sent = LB_SENDS_OTHER; c.sent <= LB_SENDS_NOTHING && !exposed; c.sent++)
+			exposed = order_is_avoided(&c) ? order_find_exposed(o, refusing, &c) : NULL;
+	}
+	return exposed;
+}
+
+/* One change usually closes the way around all refusals, so only the first is reported. */
+static void order_check_refusals(const struct lb_rule_config *rule, size_t index,
+				 const struct lb_yaml_node *node, struct lb_config_notices *notices)
+{
+	struct order o = {.rule = rule};
+
+	for (size_t i = 0; i < rule->sni_count && !notices->errors; i++) {
+		const struct lb_yaml_node *where = lb_yaml_at(lb_yaml_get(node, "routes"), i);
+		const char *exposed = order_find_way_around(&o, i);
+		char key[KEY_BYTES];
+
+		if (!exposed)
+			continue;
+		snprintf(key, sizeof(key), "rules[%zu].routes[%zu].refuse", index, i);
+		lb_config_notices_add(
+			notices, LB_CONFIG_WARNING, where->line, where->column, key,
+			"a client that pauses for timeouts.inspect_ms still gets the backends of "
+			"%s; select them by names, sends: tls or first_bytes",
+			exposed);
+		return;
+	}
+}
+
 void lb_config_check_route_order(const struct lb_rule_config *rule, size_t index,
 				 const struct lb_yaml_node *node, struct lb_config_notices *notices)
 {
 	struct order o = {.rule = rule};
 
+	order_check_refusals(rule, index, node, notices);
 	for (size_t late = 1; late < rule->sni_count && !notices->errors; late++) {
 		const struct lb_yaml_node *where = lb_yaml_at(lb_yaml_get(node, "routes"), late);
 		char key[KEY_BYTES];

@@ -281,17 +281,38 @@ static int routes_check_names(struct check *c, size_t rule)
 	return 0;
 }
 
+/* Returns the entry of `sni` for clients without a ClientHello. NULL: there is none. */
+static const struct lb_sni_config *routes_find_for_plain(const struct lb_rule_config *rule)
+{
+	for (size_t i = 0; i < rule->sni_count; i++)
+		for (size_t j = 0; j < rule->sni[i].when.names_count; j++)
+			if (!strcmp(rule->sni[i].when.names[j], "*") &&
+			    !rule->sni[i].when.alpn_count)
+				return &rule->sni[i];
+	return NULL;
+}
+
+/* Whether some names are refused, while clients without a ClientHello are not. */
+static bool routes_refuses_only_names(const struct lb_rule_config *rule)
+{
+	const struct lb_sni_config *plain = routes_find_for_plain(rule);
+
+	for (size_t i = 0; i < rule->sni_count; i++)
+		if (rule->sni[i].refuse)
+			return !plain || !plain->refuse;
+	return false;
+}
+
 /* Returns what the rule lacks to serve a client that does not speak TLS. NULL: nothing. */
 static const char *routes_lack_for_plain(const struct lb_rule_config *rule)
 {
 	static const char terminates[] = "a route for * that has tls: {enabled: false}";
+	const struct lb_sni_config *plain = routes_find_for_plain(rule);
 
 	if (!rule->sni_count || lb_config_routes_by_order(rule))
 		return "sni";
-	for (const struct lb_sni_config *r = rule->sni; r < rule->sni + rule->sni_count; r++)
-		for (size_t j = 0; j < r->when.names_count; j++)
-			if (!strcmp(r->when.names[j], "*") && !r->when.alpn_count)
-				return lb_config_route_terminates(rule, r) ? terminates : NULL;
+	if (plain)
+		return lb_config_route_terminates(rule, plain) ? terminates : NULL;
 	if (rule->tls.enabled)
 		return terminates;
 	return rule->backends_count ? NULL : "backends, or a route for *";
@@ -304,11 +325,19 @@ static void routes_check_without_tls(struct check *c, size_t rule)
 		lb_yaml_get_key(lb_yaml_at(c->rules, rule), "without_tls");
 	char key[KEY_BYTES];
 
-	if (config->without_tls == LB_WITHOUT_TLS_REFUSE || !routes_lack_for_plain(config))
+	if (config->without_tls == LB_WITHOUT_TLS_REFUSE)
 		return;
 	snprintf(key, sizeof(key), "rules[%zu].without_tls", rule);
-	lb_config_notices_add(c->notices, LB_CONFIG_WARNING, where->line, where->column, key,
-			      "does nothing without %s", routes_lack_for_plain(config));
+	if (routes_lack_for_plain(config))
+		lb_config_notices_add(c->notices, LB_CONFIG_WARNING, where->line, where->column,
+				      key, "does nothing without %s",
+				      routes_lack_for_plain(config));
+	else if (config->without_tls == LB_WITHOUT_TLS_FORWARD_SILENT &&
+		 routes_refuses_only_names(config))
+		lb_config_notices_add(c->notices, LB_CONFIG_WARNING, where->line, where->column,
+				      key,
+				      "a client that pauses for timeouts.inspect_ms is served even "
+				      "if a route refuses its name; write forward or refuse");
 }
 
 /* --- titles of rules and routes --------------------------------------------------------------- */
