@@ -49,7 +49,7 @@ $(FUZZ_BIN): $(O)/fuzz/%: $(O)/fuzz/tests/fuzz/%.o
 	$(Q)$(CLANG) $(FUZZ_CFLAGS) -o $@ $^ $(LDLIBS)
 
 # Keys and words of the schema save the fuzzer from spelling them letter by letter.
-$(O)/fuzz/config.dict: $(addprefix userspace/config/schema/,schema.c rule.c words.h)
+$(O)/fuzz/config.dict: $(addprefix userspace/config/schema/,root.c rule.c words.h)
 	@mkdir -p $(@D)
 	$(Q)grep -ho '{"[a-z0-9_.]*"' $^ | sort -u | sed 's/^{//' > $@
 

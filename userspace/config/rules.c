@@ -10,7 +10,6 @@
 #include "base/file_problem.h"
 #include "base/regular_file.h"
 #include "base/unix_addr.h"
-#include "config/check/check.h"
 #include "config/probe.h"
 #include "config/protocol.h"
 #include "config/questions.h"
@@ -19,11 +18,37 @@
 #include "config/sni_routes.h"
 #include "config/yaml.h"
 
-const struct lb_check_protocol lb_check_protocols[LB_HEALTH_CHECK_MAX_] = {
-#define LB_CHECK_PROTOCOL(symbol, name, tls, keys, help) {#name, " " keys " ", LB_CHECK_TLS_##tls},
-#include "config/health_check.def"
-#undef LB_CHECK_PROTOCOL
-};
+bool lb_config_has_backend(const struct lb_rule_config *rule,
+			   bool (*is)(const struct lb_backend_config *b))
+{
+	for (size_t i = 0; i < rule->backends_count; i++)
+		if (is(&rule->backends[i]))
+			return true;
+	for (size_t i = 0; i < rule->sni_count; i++)
+		for (size_t j = 0; j < rule->sni[i].backends_count; j++)
+			if (is(&rule->sni[i].backends[j]))
+				return true;
+	return false;
+}
+
+static bool rules_is_backup(const struct lb_backend_config *b)
+{
+	return b->backup;
+}
+
+bool lb_config_sticks_per_client(const struct lb_rule_config *config)
+{
+	const struct lb_sticky_config *sticky = &config->sticky;
+	bool ipv4 = config->accept_proxy_protocol_count, ipv6 = ipv4;
+
+	for (size_t i = 0; i < config->listen_on_count; i++) {
+		ipv4 |= config->listen_on[i].addr.sa.sa_family == AF_INET;
+		ipv6 |= config->listen_on[i].addr.sa.sa_family == AF_INET6;
+	}
+	if (ipv4 && ipv6)
+		return sticky->ipv4_prefix || sticky->ipv6_prefix;
+	return ipv4 ? sticky->ipv4_prefix : sticky->ipv6_prefix;
+}
 
 /*
  * The default of `on_up`. `on_down: reset` is meant to keep all clients on one server. Connections
@@ -33,7 +58,7 @@ const struct lb_check_protocol lb_check_protocols[LB_HEALTH_CHECK_MAX_] = {
 static enum lb_on_up rules_default_on_up(const struct lb_rule_config *rule)
 {
 	bool first = rule->backups == LB_BACKUPS_FIRST;
-	bool applies = first || lb_config_has_backup(rule);
+	bool applies = first || lb_config_has_backend(rule, rules_is_backup);
 
 	if (rule->sticky.enabled && !(first && lb_config_sticks_per_client(rule)))
 		return LB_ON_UP_KEEP;
@@ -264,14 +289,6 @@ int lb_config_rules_read_files(struct lb_config *config, const struct lb_yaml_no
 static void rules_free_own_dated(void *arg, const struct lb_own_check *own)
 {
 	lb_dated_files_fini(&own->backend->check.tls_settings.dated);
-}
-
-void lb_dated_files_fini(struct lb_dated_files *files)
-{
-	for (size_t i = 0; i < files->count; i++)
-		free(files->all[i].path);
-	free(files->all);
-	*files = (struct lb_dated_files){0};
 }
 
 static void rules_free_checks(struct lb_rule_config *part)

@@ -16,4 +16,10 @@ int lb_config_rules_read_files(struct lb_config *config, const struct lb_yaml_no
 /* Frees what the rules have gained beside the schema's fields. */
 void lb_config_rules_free(struct lb_config *config);
 
+/* Whether <is> holds for a backend of the rule or of one of its SNI routes. */
+bool lb_config_has_backend(const struct lb_rule_config *rule,
+			   bool (*is)(const struct lb_backend_config *b));
+/* Whether the prefixes of `sticky` tell some clients of the rule from others. */
+bool lb_config_sticks_per_client(const struct lb_rule_config *config);
+
 #endif

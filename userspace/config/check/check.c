@@ -2,7 +2,7 @@
 /*
  * Checks whether keys that are valid on their own make sense together. Other checks have files of
  * their own: listen addresses and loops in check/addresses.c, SNI routes in
- * check/routes.c, backends that are listed twice in config/backends.c. These checks must never
+ * check/routes.c, backends that are listed twice in check/backends.c. These checks must never
  * ask the machine they run on: the result depends on the file alone.
  */
 #include "config/check/check.h"

@@ -15,7 +15,7 @@ int lb_config_check(const struct lb_config *config, const struct lb_yaml_node *r
 
 /*
  * Finds backends that the rule lists twice. <node> is rule number <index> in the tree. Implemented
- * in config/backends.c; called by lb_config_check().
+ * in check/backends.c; called by lb_config_check().
  */
 void lb_config_check_backends(const struct lb_rule_config *rule, size_t index,
 			      const struct lb_yaml_node *node, struct lb_config_notices *notices);
@@ -82,10 +82,5 @@ void lb_config_check_cluster_sources(const struct lb_config *config,
 				     const struct lb_rule_config *rule, size_t index,
 				     const struct lb_yaml_node *node,
 				     struct lb_config_notices *notices);
-
-/* Whether the rule or one of its SNI routes has a backend with `backup: true`. */
-bool lb_config_has_backup(const struct lb_rule_config *rule);
-/* Whether the prefixes of `sticky` tell some clients of the rule from others. */
-bool lb_config_sticks_per_client(const struct lb_rule_config *config);
 
 #endif

@@ -10,6 +10,7 @@
 #include "config/check/check.h"
 #include "config/check/scheme.h"
 #include "config/portless.h"
+#include "config/rules.h"
 #include "config/schema/schema.h"
 #include "config/sni_routes.h"
 #include "config/source.h"
@@ -285,51 +286,13 @@ static void effect_check_halves(const struct check *c)
 				  "does nothing without rule_connections_per_second");
 }
 
-/* Whether <is> holds for a backend of the rule or of one of its SNI routes. */
-static bool effect_has_backend(const struct lb_rule_config *rule,
-			       bool (*is)(const struct lb_backend_config *b))
-{
-	for (size_t i = 0; i < rule->backends_count; i++)
-		if (is(&rule->backends[i]))
-			return true;
-	for (size_t i = 0; i < rule->sni_count; i++)
-		for (size_t j = 0; j < rule->sni[i].backends_count; j++)
-			if (is(&rule->sni[i].backends[j]))
-				return true;
-	return false;
-}
-
-static bool effect_is_backup(const struct lb_backend_config *b)
-{
-	return b->backup;
-}
-
 /* A name without a port stands for SRV records, whose priorities may make backups. */
 static bool effect_may_be_backup(const struct lb_backend_config *b)
 {
 	return b->backup || lb_config_is_srv(b->host, b->port);
 }
 
-bool lb_config_has_backup(const struct lb_rule_config *rule)
-{
-	return effect_has_backend(rule, effect_is_backup);
-}
-
 #define WITHOUT_BACKUP "does nothing without a backend with backup: true"
-
-bool lb_config_sticks_per_client(const struct lb_rule_config *config)
-{
-	const struct lb_sticky_config *sticky = &config->sticky;
-	bool ipv4 = config->accept_proxy_protocol_count, ipv6 = ipv4;
-
-	for (size_t i = 0; i < config->listen_on_count; i++) {
-		ipv4 |= config->listen_on[i].addr.sa.sa_family == AF_INET;
-		ipv6 |= config->listen_on[i].addr.sa.sa_family == AF_INET6;
-	}
-	if (ipv4 && ipv6)
-		return sticky->ipv4_prefix || sticky->ipv6_prefix;
-	return ipv4 ? sticky->ipv4_prefix : sticky->ipv6_prefix;
-}
 
 static void effect_check_sticky(const struct check *c)
 {
@@ -344,7 +307,7 @@ static void effect_check_sticky(const struct check *c)
 
 static void effect_check_backups(const struct check *c)
 {
-	bool any = effect_has_backend(c->config, effect_may_be_backup);
+	bool any = lb_config_has_backend(c->config, effect_may_be_backup);
 
 	if (c->config->on_up == LB_ON_UP_RESET_BACKUPS && !any)
 		effect_warn_given(c, NULL, "on_up", WITHOUT_BACKUP);

@@ -9,13 +9,6 @@
 #include "config/hidden.h"
 #include "config/schema/schema.h"
 
-/* Space for a field of any scalar type. */
-union any_value {
-	char *string;
-	uint64_t number;
-	unsigned char bytes[64];
-};
-
 struct printer {
 	FILE *out;
 	const struct lb_config *config;    /* NULL: only a part of a configuration is printed */
@@ -26,34 +19,6 @@ struct printer {
 static const void *print_field_of(const struct lb_schema_key *key, const void *base)
 {
 	return (const char *)base + key->offset;
-}
-
-bool lb_schema_is_default(const struct lb_schema_key *key, const void *base)
-{
-	union any_value def = {.bytes = {0}};
-	bool equal;
-
-	if (key->list)
-		return lb_schema_list_count(key, base) == 0 && !lb_schema_list_has_flag(key, base);
-	if (key->type == LB_SCHEMA_BLOCK) {
-		for (size_t i = 0; i < key->block->count; i++) {
-			if (!lb_schema_is_default(&key->block->keys[i], print_field_of(key, base)))
-				return false;
-		}
-		return true;
-	}
-	if (key->def && lb_schema_value_set_default(key, &def))
-		return false;
-	equal = lb_schema_value_equal(key, print_field_of(key, base), &def);
-	lb_schema_value_free(key, &def);
-	return equal;
-}
-
-bool lb_schema_is_unused(const struct lb_schema_key *key, const void *base)
-{
-	if (key->rare && key->given_offset)
-		return !*(const bool *)((const char *)base + key->given_offset);
-	return key->rare && lb_schema_is_default(key, base);
 }
 
 /*

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Writes docs/lb.schema.json, the table of schema.c as a JSON schema (draft 7) for editors of YAML.
+ * Writes docs/lb.schema.json, the table of schema/ as a JSON schema (draft 7) for editors of YAML.
  * The schema must accept every file that the program accepts. The program also checks what a schema
  * cannot: rules that join several keys, and the range of numbers with a unit or in quotes.
  */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Writes the manual page lb.yaml(5). Everything about single keys comes from the table in schema.c,
+ * Writes the manual page lb.yaml(5). Everything about single keys comes from the table in schema/,
  * as in docs/configuration.md.
  */
 #include <string.h>
@@ -9,7 +9,7 @@
 
 static const char intro[] =
 	".\\\" SPDX-License-Identifier: MIT\n"
-	".\\\" Generated from userspace/config/schema/schema.c; a unit test compares.\n"
+	".\\\" Generated from userspace/config/schema/; a unit test compares.\n"
 	".TH LB.YAML 5 \"\" layer4-lb\n"
 	".SH NAME\n"
 	"lb.yaml \\- configuration of the TCP and UDP load balancer layer4-lb\n"

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Writes docs/configuration.md. Everything about single keys comes from the table in schema.c, so
+ * Writes docs/configuration.md. Everything about single keys comes from the table in schema/, so
  * that the page always matches the program.
  */
 #include <ctype.h>
@@ -12,7 +12,7 @@
 static const char intro[] =
 	"# Configuration\n"
 	"\n"
-	"<!-- Generated from userspace/config/schema/schema.c; a unit test compares. -->\n"
+	"<!-- Generated from userspace/config/schema/; a unit test compares. -->\n"
 	"\n"
 	"`layer4-lb --config lb.yaml` reads its configuration from a YAML file. A complete\n"
 	"example:\n"

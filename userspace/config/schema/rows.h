@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* The macros from which schema.c and schema/rule.c build their rows. Only these two include it. */
+/* The macros from which root.c and rule.c build their rows. Only these two include it. */
 #ifndef LB_CONFIG_SCHEMA_ROWS_H
 #define LB_CONFIG_SCHEMA_ROWS_H
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* The keys of a rule. The first comment of schema.c holds for this table too. */
+/* The keys of a rule. The first comment of root.c holds for this table too. */
 #include "config/config.h"
 #include "config/schema/rows.h"
 #include "config/schema/words.h"

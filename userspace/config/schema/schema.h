@@ -283,6 +283,10 @@ void lb_schema_free(const struct lb_schema_block *block, void *base);
 bool lb_schema_is_equal(const struct lb_schema_block *block, const void *a, const void *b);
 /* Compares one key; <a> and <b> are structs of its block. */
 bool lb_schema_is_key_equal(const struct lb_schema_key *key, const void *a, const void *b);
+/* True when the key, or everything below it, has its default. <base> is the struct of its block. */
+bool lb_schema_is_default(const struct lb_schema_key *key, const void *base);
+/* True for a rare key that the file does not use. <base> is the struct of its block. */
+bool lb_schema_is_unused(const struct lb_schema_key *key, const void *base);
 
 /* --- schema/paths.c: which keys keep a rule off which forwarding path ------------------------- */
 
@@ -294,10 +298,6 @@ bool lb_schema_gives_why(const struct lb_schema_block *block, enum lb_why why);
 
 /* --- print/canonical.c, print/markdown.c, print/man.c, print/json.c --------------------------- */
 
-/* True when the key, or everything below it, has its default. <base> is the struct of its block. */
-bool lb_schema_is_default(const struct lb_schema_key *key, const void *base);
-/* True for a rare key that the file does not use. <base> is the struct of its block. */
-bool lb_schema_is_unused(const struct lb_schema_key *key, const void *base);
 /* Writes the block in the canonical form. */
 void lb_schema_print(const struct lb_schema_block *block, const void *base, FILE *out);
 
