@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 """
-scripts/check finds faults in Python files. The tests plant them in a temporary tree.
+scripts/check finds faults in source files. The tests plant them in a temporary tree.
 """
 import os
 import shutil
@@ -46,13 +46,13 @@ def check(tmp_path):
     for part in PARTS:
         shutil.copy(ROOT / part, tmp_path / part)
 
-    def run(name, files):
+    def run(name, files, **env):
         for path, text in files.items():
             (tmp_path / path).parent.mkdir(exist_ok=True)
             (tmp_path / path).write_text(text.lstrip("\n"))
         done = subprocess.run([tmp_path / "scripts/check", name], text=True, timeout=60,
-                              env={**os.environ, "LB_BUILD": "build"}, stdout=subprocess.PIPE,
-                              stderr=subprocess.STDOUT)
+                              env={**os.environ, "LB_BUILD": "build", **env},
+                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         return done.returncode, done.stdout.splitlines()
     return run
 
@@ -89,3 +89,27 @@ def test_functions_under_scripts_need_types_and_those_of_tests_do_not(check):
     untyped = "def half(number):\n    return number / 2\n"
     assert check("types", {"scripts/half.py": untyped, "tests/half.py": untyped}) == (1, [
         "scripts/half.py:1: mypy: Function is missing a type annotation  [no-untyped-def]"])
+
+
+def test_ci_checks_the_changes_since_the_release_and_the_newest_first(check, tmp_path):
+    def commit(day, files):
+        for name, text in files.items():
+            (tmp_path / name).parent.mkdir(exist_ok=True)
+            (tmp_path / name).write_text(text)
+        return subprocess.check_output(
+            "git add . && git -c user.name=a -c user.email=a@example.org commit -qm a && "
+            "git rev-parse HEAD", shell=True, cwd=tmp_path, text=True,
+            env={**os.environ, "GIT_COMMITTER_DATE": f"2020-01-0{day}T00:00:00"})
+
+    def reported(release, limit):
+        _, lines = check("cppcheck", {"tests/releases.txt": f"# why\n0000000\n{release}"},
+                         LB_ANALYZE="changed", LB_FILES_MAX=str(limit))
+        return {line.partition(".c:")[0] for line in lines}
+    fault = "int f(void) { return 1 / 0; }\n"
+    release = commit(1, {".gitignore": "build\n", "old.c": fault, "reader.c": fault,
+                         "build/old.d": "old.c b.h\n", "build/reader.d": "reader.c a.h\n"})
+    commit(2, {"large.c": fault + "\n" * 9, "a.h": "\n"})
+    commit(3, {"new.c": fault})
+    assert reported(release, 9) == {"new", "large", "reader"}
+    assert reported(release, 1) == {"new"}
+    assert reported("1111111", 9) == {"new", "large", "reader", "old"}
