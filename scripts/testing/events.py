@@ -7,10 +7,13 @@ from __future__ import annotations
 
 import json
 import os
+from collections.abc import Generator
+from typing import Any
 
 import pytest
 
 PHASES = ("setup", "call", "teardown")
+CPU_BEFORE = pytest.StashKey[float]()
 
 
 def plain(nodeid: str) -> str:
@@ -53,7 +56,7 @@ class Events:
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         """Counts a file whose tests cannot be collected as a failed test."""
         if report.failed:
-            self.write(test=f"{report.nodeid} (collection)", outcome="failed", seconds=0.0,
+            self.write(test=f"{report.nodeid} (collection)", outcome="failed", seconds=0.0, cpu=0.0,
                        text=report.longreprtext)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
@@ -63,6 +66,7 @@ class Events:
         """
         name = plain(report.nodeid)
         test = self.tests.setdefault(name, {"outcome": "passed", "seconds": 0.0, "text": ""})
+        test["cpu"] = getattr(report, "cpu", 0.0)
         test["seconds"] = float(test["seconds"]) + getattr(report, "duration", 0.0)
         if report.failed:
             sections = "".join(f"\n--- {title} ---\n{text}" for title, text in report.sections)
@@ -75,6 +79,24 @@ class Events:
         # of the phases.
         if report.when == "teardown" or report.when not in PHASES:
             self.write(test=name, **self.tests.pop(name))
+
+
+def cpu_seconds() -> float:
+    """Returns the CPU time of this process, and of its children that have ended."""
+    return sum(os.times()[:4])
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_protocol(item: pytest.Item) -> None:
+    """Notes the CPU time before a test."""
+    item.stash[CPU_BEFORE] = cpu_seconds()
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+    """Adds the test's CPU time so far to each report, which xdist sends to the main process."""
+    report = (yield).get_result()
+    report.cpu = cpu_seconds() - item.stash[CPU_BEFORE]
 
 
 def pytest_configure(config: pytest.Config) -> None:

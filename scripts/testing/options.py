@@ -34,6 +34,8 @@ class Options:
     k: str | None
     jobs: int
     note_costs: bool
+    costs_from: Path | None
+    times: Path | None  # the file for costs.record()
     pytest: list[str]
     folder: str  # build folder, spelled as make gets it: it is part of the compiler flags
     build: Path
@@ -76,6 +78,8 @@ def parse(argv: list[str], description: str) -> Options:
                         help="at most so many tests run at the same time")
     parser.add_argument("--note-costs", action="store_true",
                         help="write to tests/costs.txt how long the tests took")
+    parser.add_argument("--costs-from", type=Path, metavar="FILE",
+                        help="do only that, for earlier runs with LB_TIMES=FILE")
     parser.add_argument("pytest", nargs="*",
                         help="after `--`: further arguments for the pytest of end-to-end tests")
     given = parser.parse_args(argv)
@@ -92,6 +96,7 @@ def parse(argv: list[str], description: str) -> Options:
     for name in ("MAKEFLAGS", "MFLAGS", "MAKELEVEL", "LB_SAN", "PYTHONDONTWRITEBYTECODE"):
         env.pop(name, None)
     listed_skips = env.pop("LB_LISTED_SKIPS", "") == "1"
+    times = env.pop("LB_TIMES", "")
     if given.san:
         env["LB_SAN"] = "1"
         env.setdefault("ASAN_OPTIONS", "detect_stack_use_after_return=1")
@@ -100,5 +105,6 @@ def parse(argv: list[str], description: str) -> Options:
     return Options(
         suites=tuple(s for s in SUITES + ON_REQUEST if s in (given.suites or default)),
         part=given.part, only=given.only, san=given.san, built=given.built, k=given.k,
-        jobs=given.jobs, note_costs=given.note_costs, pytest=given.pytest,
+        jobs=given.jobs, note_costs=given.note_costs, costs_from=given.costs_from,
+        times=Path(times) if times and not given.san else None, pytest=given.pytest,
         folder=folder, build=build, listed_skips=listed_skips, patience=patience, env=env)

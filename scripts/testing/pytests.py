@@ -65,7 +65,6 @@ class Follower(threading.Thread):
         self.path = path
         self.progress = progress
         self.tally = Tally()
-        self.seconds: dict[str, list[float]] = {}  # file -> duration of each of its tests
         self.over = threading.Event()
 
     def run(self) -> None:
@@ -88,12 +87,13 @@ class Follower(threading.Thread):
                 self.progress.begin(self.run_of.name, {
                     name: costs.of_test(known, name) for name in event["tests"]})
             else:
-                self.count(event["test"], event["outcome"], event["seconds"], event["text"])
+                self.count(event["test"], event["outcome"], event["text"])
+                costs.record(self.options.times, "test", event["test"], event["seconds"],
+                             event["cpu"])
 
-    def count(self, name: str, outcome: str, seconds: float, text: str) -> None:
+    def count(self, name: str, outcome: str, text: str) -> None:
         """Counts a test that has ended."""
         result = Tally()
-        self.seconds.setdefault(costs.file_of(name), []).append(seconds)
         if outcome == "passed":
             result.passed = 1
         elif outcome == "skipped":
@@ -149,8 +149,6 @@ def run_pass(run: Pass, options: Options, progress: Progress) -> Tally:
         said = log.read_text(encoding="utf-8", errors="replace")[-TEXT_MAX:]
         tally.fail(f"FAILED {run.name}: pytest {how_it_ended(code, seconds)}\n{said}")
         print(tally.reports[-1], flush=True)
-    if options.note_costs:
-        costs.write({}, {file: sum(of) / len(of) for file, of in follower.seconds.items()})
     return tally
 
 

@@ -145,6 +145,23 @@ def test_failures_of_programs_and_of_pytest_add_up(tree, tmp_path):
     assert "FAILED tests/check/test_b.py::test_bad" in text and "'this' == 'that'" in text
 
 
+def test_the_times_of_a_run_renew_the_costs_later(tree, tmp_path):
+    _add, run = tree
+    (tmp_path / "tests/check").mkdir(parents=True)
+    (tmp_path / "tests/check/test_b.py").write_text(
+        "from time import process_time as now\n"
+        "def test_busy():\n    end = now() + 0.15\n    while now() < end: pass\n")
+    costs, times = tmp_path / "tests/costs.txt", tmp_path / "times"
+    costs.write_text("pass 7 unit\ntest 1 check/test_deleted.py\n")
+    assert run("--house", LB_TIMES=str(times))[0] == 0
+    assert "test_b" not in costs.read_text()
+    assert run("--costs-from", times)[2].endswith(" 1  check/test_b.py")
+    lines = [line.split() for line in costs.read_text().splitlines() if line[0] != "#"]
+    assert [(kind, name) for kind, seconds, name in lines if float(seconds) > 0.1] == [
+        ("pass", "house"), ("pass", "unit"), ("test", "check/test_b.py"),
+        ("cpu", "check/test_b.py")]
+
+
 def is_alive(stat):
     try:
         return stat.read_text().rpartition(")")[2].split()[0] not in "ZX"
