@@ -91,6 +91,25 @@ def groups_of(items: list[pytest.Item]) -> list[list[pytest.Item]]:
     return sorted(groups, key=lambda group: -sum(costs.of_test(known, t.nodeid) for t in group))
 
 
+def mixed(groups: list[list[pytest.Item]]) -> list[list[pytest.Item]]:
+    """
+    Lets groups that compute alternate with groups that wait, so that the load stays near its
+    average. Otherwise all processes would wait at one time, and compete at another. Each kind keeps
+    its order.
+    """
+    known, known_cpu = costs.read("test"), costs.read("cpu")
+    seconds = [sum(costs.of_test(known, t.nodeid) for t in group) for group in groups]
+    cpu = [sum(costs.cpu_of_test(known_cpu, t.nodeid) for t in group) for group in groups]
+    excess = [used - took * sum(cpu) / sum(seconds) for used, took in zip(cpu, seconds)]
+    left, found, ahead = list(range(len(groups))), [], 0.0
+    while left:
+        chosen = next((i for i in left if excess[i] * ahead <= 0), left[0])
+        left.remove(chosen)
+        found.append(groups[chosen])
+        ahead += excess[chosen]
+    return found
+
+
 def part_of(items: list[pytest.Item], part: str) -> set[pytest.Item]:
     """Returns the tests that --part names."""
     if part == "all":
@@ -108,7 +127,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """Applies --part, and gives each group of tests to one process."""
     wanted = part_of(items, config.getoption("--part"))
     config.hook.pytest_deselected(items=[item for item in items if item not in wanted])
-    groups = groups_of([item for item in items if item in wanted])
+    groups = mixed(groups_of([item for item in items if item in wanted]))
     for number, group in enumerate(groups):
         for item in group:
             item.add_marker(pytest.mark.xdist_group(str(number)))

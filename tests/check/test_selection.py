@@ -49,6 +49,13 @@ def test_a_line_without_a_test_is_an_error(core):
         core("test_a.py::test_x\ntest_a.py::test_z\n", "test_x")
 
 
+def test_groups_that_compute_alternate_with_groups_that_wait(tmp_path, monkeypatch):
+    monkeypatch.setattr(selection.costs, "PATH", tmp_path / "costs.txt")
+    selection.costs.PATH.write_text("test 8 c\ntest 8 w\ncpu 7 c\ncpu 1 w\n")
+    groups = selection.mixed([[Item(nodeid=name)] for name in "cccwwwwww"])
+    assert "".join(group[0].nodeid for group in groups) == "cwwcwwcww"
+
+
 PRODUCTS = """
 import pytest
 each = pytest.mark.parametrize
