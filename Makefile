@@ -6,6 +6,7 @@
 #   make V=1             show every command
 #   make O=DIR           build into DIR
 #   make WERROR=1        treat warnings as errors
+#   make LINES_ONLY=1    compile faster: the debug information has lines, but no variables
 #   make PREBUILT=1 ..   install or pack the programs in build/ as they are
 #
 # CC, CPPFLAGS, CFLAGS and LDFLAGS of the environment and of the command line are respected.
@@ -92,6 +93,11 @@ LB_CFLAGS  := -std=gnu11 -g -O2 $(if $(LTO),$(LTO) -ffat-lto-objects) -fno-seman
 LB_LDFLAGS := $(LTO) -O2 -ffile-prefix-map=$(CURDIR)=. -pie -Wl,-z,relro,-z,now,-z,noexecstack,--as-needed
 endif
 LDLIBS := $(shell $(PKG_CONFIG) --libs $(PKGS) 2>/dev/null) -lpthread
+# The machine code stays the same, so the stamp ignores this flag, as it does -Werror.
+ifeq ($(LINES_ONLY),1)
+LB_CFLAGS  += -ggdb1
+LB_LDFLAGS += -ggdb1
+endif
 # The flags of packagers come last, so that they win.
 LB_CPPFLAGS += $(CPPFLAGS)
 LB_CFLAGS   += $(CFLAGS)
@@ -135,7 +141,7 @@ all: $(if $(PREBUILT),,$(PROGRAM) $(TOOLS)) ## build the load balancer and its t
 
 # --- stamps: files that hold the current flags or sources; rewritten only when these change -------
 STAMP := $(O)/.flags
-FLAGS := $(filter-out -Werror,$(CC) $(LB_CPPFLAGS) $(LB_CFLAGS) $(LB_LDFLAGS) $(LDLIBS) | $(CLANG) $(BPF_CFLAGS))
+FLAGS := $(filter-out -Werror -ggdb1,$(CC) $(LB_CPPFLAGS) $(LB_CFLAGS) $(LB_LDFLAGS) $(LDLIBS) | $(CLANG) $(BPF_CFLAGS))
 quote = '$(subst ','\'',$(1))'
 stamp = $(shell mkdir -p $(O); printf '%s' $(call quote,$(2)) | cmp -s - $(1) || \
 	printf '%s' $(call quote,$(2)) > $(1))

@@ -137,6 +137,16 @@ def test_changing_a_flag_rebuilds_all(tree, variable):
     assert make(tree, variable) == set()
 
 
+def test_less_debug_information_rebuilds_nothing(tree):
+    (tree / "userspace/base/plain.c").touch()
+    make(tree, "LINES_ONLY=0")
+    assert not make(tree, "LINES_ONLY=1")
+    (tree / "userspace/base/plain.c").touch()
+    before = (tree / "build/userspace/base/plain.o").stat().st_size
+    make(tree, "LINES_ONLY=1")
+    assert (tree / "build/userspace/base/plain.o").stat().st_size < before
+
+
 def test_a_source_that_goes_away_leaves_the_archive(tree):
     source = tree / "userspace/flow/gone.c"
     source.write_text("int gone;\n")
