@@ -158,7 +158,7 @@ def test_an_address_is_kept_while_the_name_still_has_it(daemon, net, folder, ser
 
 def test_a_name_server_that_rotates_answers_changes_nothing(daemon, net, folder, server, echo):
     server.set(a=ADDRS[:4])
-    d = daemon(config(ALL), wrap=dns.wrap(folder)).start()
+    d = daemon(config(ALL, acceleration="relay"), wrap=dns.wrap(folder)).start()
     before = server.queries()
     wait_until(lambda: server.queries() >= before + 4, 20, "four look-ups more")
     assert are_serving(net, ADDRS[:4])
@@ -171,7 +171,7 @@ def test_names_in_the_hosts_file_are_followed(daemon, net, folder, server, echo)
     wrap = dns.wrap(folder)
     hosts = folder / "hosts"
     hosts.write_text(f"127.0.0.1 localhost\n{ADDRS[0]} a.test\n")
-    d = daemon(config({**FIRST, "interval_ms": 1000}), wrap=wrap).start()
+    d = daemon(config({**FIRST, "interval_ms": 1000}, acceleration="relay"), wrap=wrap).start()
     assert served_by(net) == ADDRS[0]
     # Written in place: the bind mount refers to this inode, not to the file's name.
     hosts.write_text(f"127.0.0.1 localhost\n{ADDRS[1]} a.test\n")
@@ -293,7 +293,8 @@ def test_each_current_address_is_checked_exactly_once_per_interval(daemon, net, 
     each = {addr: Backend(net, BACK, greets, addr) for addr in ADDRS[:4]}
     try:
         server.set(a=ADDRS[:2])
-        d = daemon(config(ALL, health_check=check), wrap=dns.wrap(folder)).start()
+        d = daemon(config(ALL, health_check=check, acceleration="relay"),
+                   wrap=dns.wrap(folder)).start()
 
         def settle(addrs):
             server.set(a=addrs)
