@@ -22,6 +22,7 @@
 #include "tls/expiry.h"
 #include "tls/names.h"
 #include "tls/policy.h"
+#include "tls/resumption.h"
 
 #define SLOTS 256u
 /* Length byte and name of a protocol (ALPN). The name has 255 bytes at most. */
@@ -101,7 +102,7 @@ static void backend_tls_resume(struct lb_backend_tls *tls, SSL *ssl, uint64_t ke
 	if (!session)
 		return;
 	/* If the backend refuses the session, a full handshake follows. */
-	if (SSL_SESSION_is_resumable(session))
+	if (SSL_SESSION_is_resumable(session) && !lb_tls_resumption_has_ended(session))
 		(void)SSL_set_session(ssl, session);
 	SSL_SESSION_free(session);
 }
@@ -132,6 +133,7 @@ static int backend_tls_set_trust(struct lb_backend_tls *tls,
 	if (!verify)
 		return 0;
 	SSL_CTX_set_verify(tls->ctx, SSL_VERIFY_PEER, NULL);
+	lb_tls_resumption_limit(tls->ctx);
 	if (config->ca)
 		return lb_tls_context_trust(tls->ctx, "ca", config->ca, "crl", config->crl,
 					    problem);

@@ -30,6 +30,7 @@
 #include "tls/certificates.h"
 #include "tls/expiry.h"
 #include "tls/policy.h"
+#include "tls/resumption.h"
 #include "tls/shared_tickets.h"
 #include "tls/tickets.h"
 
@@ -236,6 +237,7 @@ static void tls_set_tickets(SSL_CTX *ctx, const struct lb_tls_config *config)
 								  : SSL_SESS_CACHE_OFF);
 	SSL_CTX_sess_set_cache_size(ctx, config->session_cache);
 	SSL_CTX_set_timeout(ctx, (long)(config->session_lifetime_ms / 1000));
+	lb_tls_resumption_limit(ctx);
 	/* OpenSSL must not send tickets by itself: see lb_tls_give_ticket(). */
 	SSL_CTX_set_num_tickets(ctx, 0);
 	if (config->session_tickets)

@@ -11,6 +11,7 @@ import pytest
 
 from lbtest.backends import Backend
 from lbtest.certs import Authority
+from lbtest.clock import Clock
 from lbtest.daemon import PROGRAM, Daemon, rule
 from lbtest.nodes import PORT, Nodes
 from lbtest.process import SAN, run, wait_until
@@ -64,10 +65,11 @@ class Pair:
         self.daemons.append(d)
         return d.start()
 
-    def handshake(self, number, version, session=None, keep=None, code=0):
+    def handshake(self, number, version, session=None, keep=None, code=0, own=None):
         """Connects to a node with openssl s_client. Returns "New" or "Reused"."""
         files = [*(["-sess_in", session] if session else []),
-                 *(["-sess_out", keep] if keep else [])]
+                 *(["-sess_out", keep] if keep else []),
+                 *(["-cert", own.cert, "-key", own.key] if own else [])]
         node = self.nodes.nodes[number]
         done = run(*node.inside(None), "openssl", "s_client", "-connect", f"{node.addr}:6443",
                    "-servername", "app.example", f"-{version}", "-ign_eof", *files, check=False,
@@ -120,6 +122,22 @@ def test_old_build_shares_the_cluster_and_its_tickets(nodes, release):
     for version in VERSIONS:
         for here, there in ((0, 1), (1, 0)):
             assert nodes.handshake(there, version, nodes.begin(here, version)) == "Reused"
+
+
+@releases()
+def test_old_build_cannot_prolong_a_session_at_this_one(nodes, folder, ca, release):
+    clock, own = Clock(folder), ca.issue("client", usage="clientAuth")
+    nodes.start(0, program=release, wrap=clock.wrap, client_ca=str(ca.cert))
+    nodes.start(1, wrap=clock.wrap, client_ca=str(ca.cert))
+
+    def visit(number, file, first=False):
+        return nodes.handshake(number, "tls1_3", None if first else file, file, own=own)
+    sessions = [folder / "of-old", folder / "of-new"]
+    assert [visit(number, file, first=True) for number, file in enumerate(sessions)] == ["New"] * 2
+    clock.set_ahead(100)
+    assert [visit(0, file) for file in sessions] == ["Reused"] * 2
+    clock.set_ahead(130)
+    assert [visit(1, file) for file in sessions] == ["New"] * 2
 
 
 @pytest.mark.parametrize("version", VERSIONS)

@@ -46,9 +46,9 @@ def new_key(path, kind="ec"):
 
 
 class Authority:
-    """An authority that signs its own certificate, or has it signed by <issuer>."""
+    """An authority that signs its own certificate, or has it signed by <issuer> until <end>."""
 
-    def __init__(self, folder, name="test authority", issuer=None):
+    def __init__(self, folder, name="test authority", issuer=None, end=None):
         self.folder = Path(folder) / f"authority{next(_numbers)}"
         self.folder.mkdir()
         self.cert, self.key = self.folder / "ca.pem", self.folder / "ca.key"
@@ -58,18 +58,18 @@ class Authority:
         new_key(self.key)
         limits = ["basicConstraints=critical,CA:TRUE", "keyUsage=critical,keyCertSign,cRLSign"]
         if issuer:
-            issuer.sign_authority(self, name, limits)
+            issuer.sign_authority(self, name, limits, end)
         else:
             run("openssl", "req", "-x509", "-new", "-key", self.key, "-subj", f"/CN={name}",
                 "-days", 3650, "-addext", limits[0], "-addext", limits[1], "-out", self.cert)
 
-    def sign_authority(self, other, name, limits):
+    def sign_authority(self, other, name, limits, end=None):
         request, extensions = other.folder / "ca.csr", other.folder / "ca.ext"
         run("openssl", "req", "-new", "-key", other.key, "-subj", f"/CN={name}", "-out", request)
         extensions.write_text("\n".join(limits) + "\n")
         run("openssl", "ca", "-batch", "-notext", "-config", self.config_file, "-keyfile", self.key,
             "-cert", self.cert, "-in", request, "-extfile", extensions, "-out", other.cert,
-            "-days", 3650)
+            *(["-enddate", end] if end else ["-days", 3650]))
 
     def issue(self, *names, cn=None, subject=None, kind="ec", start=None, end=None,
               usage="serverAuth", more=""):
