@@ -6,6 +6,7 @@
 #include "tls/policy.h"
 
 #include <errno.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -13,6 +14,7 @@
 #include <openssl/err.h>
 
 #include "base/cleanup.h"
+#include "config/cipher_name.h"
 #include "config/tls_files.h"
 
 /* Mozilla's intermediate list of 2024 (version 5.7), without DHE: it costs ten times ECDHE. */
@@ -42,37 +44,41 @@ static bool policy_is_own(const char *list)
 	return list && strcmp(list, "system") != 0;
 }
 
-/* Appends a name to <list>, which must have space for it. */
-static void policy_append(char *list, const char *word, size_t len)
+/*
+ * Appends <word> to *list, which may be NULL. A standard name becomes OpenSSL's own, because
+ * OpenSSL 3.0 would skip it. False: there is no memory.
+ */
+static bool policy_append(char **list, const char *word)
 {
-	size_t have = strlen(list);
+	int sign = (int)strspn(word, "!+-");
+	const char *own = OPENSSL_cipher_name(word + sign);
+	char *longer;
 
-	if (have)
-		list[have++] = ':';
-	memcpy(list + have, word, len);
-	list[have + len] = '\0';
+	if (asprintf(&longer, "%s%s%.*s%s", *list ?: "", *list ? ":" : "", sign, word,
+		     strcmp(own, "(NONE)") ? own : word + sign) < 0)
+		return false;
+	free(*list);
+	*list = longer;
+	return true;
 }
 
 /*
- * OpenSSL has separate lists for the cipher suites of TLS 1.3, whose names begin with "TLS_", and
- * all others. The configuration has one list for both.
+ * OpenSSL has separate lists for the cipher suites of TLS 1.3 and all others. The configuration has
+ * one list for both.
  */
 static int policy_set_ciphers(SSL_CTX *ctx, const char *list, struct lb_tls_problem *problem)
 {
-	LB_AUTO_FREE char *old = calloc(1, strlen(list) + 1), *suites = calloc(1, strlen(list) + 1);
+	LB_AUTO_FREE char *old = NULL, *suites = NULL, *copy = strdup(list);
+	char *rest = copy, *word;
 
-	if (!old || !suites)
+	if (!copy)
 		return -ENOMEM;
-	while (*list) {
-		size_t len = strcspn(list, ":, ");
-
-		if (len)
-			policy_append(strncmp(list, "TLS_", 4) ? old : suites, list, len);
-		list += len + (list[len] != '\0');
-	}
-	if (*old && SSL_CTX_set_cipher_list(ctx, old) != 1)
+	while ((word = strsep(&rest, LB_CIPHER_NAME_SEPARATORS)))
+		if (*word && !policy_append(lb_cipher_name_is_of_1_3(word) ? &suites : &old, word))
+			return -ENOMEM;
+	if (old && SSL_CTX_set_cipher_list(ctx, old) != 1)
 		return policy_complain(problem, "ciphers", "OpenSSL knows none of these");
-	if (*suites && SSL_CTX_set_ciphersuites(ctx, suites) != 1)
+	if (suites && SSL_CTX_set_ciphersuites(ctx, suites) != 1)
 		return policy_complain(problem, "ciphers",
 				       "OpenSSL does not know all of the TLS_ names");
 	return 0;

@@ -71,6 +71,13 @@ def test_a_list_stays_a_file_only_if_the_daemon_reads_it(importer, tmp_path, ent
     assert done.returncode == 0 and rule[key] == value
 
 
+def test_standard_names_of_ciphers_are_kept_and_named(importer):
+    name = "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384"
+    done = importer({"h.cfg": LISTEN.replace(":80", f":443 ssl crt a.pem ciphers {name}", 1)})
+    assert yaml.safe_load(done.stdout)["rules"][0]["tls"]["ciphers"] == name
+    assert done.returncode == 2 and "standard names of ciphers" in done.stderr
+
+
 def test_a_certificate_beside_the_file_of_nginx_is_found_from_any_folder(importer, tmp_path):
     done = importer({"n.conf": SERVER.replace("80;", "443 ssl; ssl_certificate a.pem;", 1),
                      "a.pem": ""})

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 """What handshakes agree on, with clients and with backends: versions, ciphers, groups and names."""
 import contextlib
+import io
 import json
 import random
 import socket
@@ -80,6 +81,34 @@ def test_old_ciphers_carry_bulk_data_on_both_sides(net, start, serve, ca, rsa, v
     d.stop()
 
 
+STANDARD = "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384"
+
+
+@pytest.mark.parametrize("ciphers", [
+    STANDARD, f"TLS_AES_256_GCM_SHA384;{STANDARD}",
+    f"{STANDARD}, TLS_EMPTY_RENEGOTIATION_INFO_SCSV",
+    "AES128-SHA:ECDHE-RSA-AES256-GCM-SHA384:!TLS_RSA_WITH_AES_128_CBC_SHA"])
+def test_the_standard_name_of_a_cipher_means_that_cipher(net, start, serve, ca, rsa, ciphers):
+    offers = []
+
+    def look(conn, stop):
+        hello = io.BytesIO(conn.recv(9999, socket.MSG_PEEK))  # RFC 8446, 4.1.2
+        hello.read(hello.read(5 + 4 + 2 + 32 + 1)[-1])
+        offers.append(hello.read(int.from_bytes(hello.read(2), "big")).hex(" ", 2).split())
+        tls.serving(rsa, tls.echo)(conn, stop)
+
+    serve(look)
+    d = start({**rsa.config(), "ciphers": ciphers},
+              backend_tls={"ignore_verify": True, "ciphers": ciphers})
+    with tls.connect(net, AT, tls.client_context(ca.cert, version=ssl.TLSVersion.TLSv1_3)) as c:
+        ping(c)
+    # Backends are offered TLS 1.3 too. 00ff is only a signal (RFC 5746).
+    assert {"1302", "c030"} <= set(offers[0]) <= {"1301", "1302", "1303", "c030", "00ff"}
+    assert fact(net, "cipher", "-tls1_2") == "ECDHE-RSA-AES256-GCM-SHA384"
+    assert not shake(net, AT, "-tls1_2 -cipher AES128-SHA")
+    d.stop()
+
+
 @pytest.fixture
 def dh_file(rsa, folder):
     """Parameters of 3072 bits behind a certificate and its key, as HAProxy's users have them."""
@@ -106,6 +135,7 @@ def test_a_reload_takes_good_values_and_names_the_key_of_a_bad_one(start, rsa, d
     for keys, words in (
             ({"dhparam": str(dh_file)}, None), ({"dhparam": "ffdhe3072"}, None),
             ({"dhparam": str(rsa.cert)}, f"tls.dhparam: {rsa.cert}: holds no PEM DH parameters"),
+            ({"ciphers": f"TLS_AES_128_GCM_SHA256:{STANDARD}5"}, "tls.ciphers: OpenSSL knows none"),
             ({"min_version": "1.3", "max_version": "1.2"}, "tls.max_version: is older than"),
             ({"certificates": [{**rsa.config(), "names": ["a*.test"]}]},
              "tls.certificates[0].names: a*.test: expected a host name")):

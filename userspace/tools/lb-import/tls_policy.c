@@ -8,6 +8,7 @@
 
 #include <string.h>
 
+#include "config/cipher_name.h"
 #include "tools/lb-import/remarks.h"
 #include "tools/lb-import/shared.h"
 
@@ -31,14 +32,19 @@ static void policy_write_versions(struct lb_node *tls, const struct lb_stmt *s,
 
 /*
  * Adds the names of <list> that count in it. OpenSSL skips those of the other list, but `ciphers`
- * would tell the two apart by "TLS_" and obey them.
+ * would tell the two apart by their names and obey them.
  */
-static void policy_add_ciphers(struct lb_buffer *b, const char *list, bool of_1_3)
+static void policy_add_ciphers(struct lb_buffer *b, const struct lb_stmt *s, const char *list,
+			       bool of_1_3)
 {
-	struct lb_array names = lb_word_split(b->job, list, ":, ");
+	struct lb_array names = lb_word_split(b->job, list, LB_CIPHER_NAME_SEPARATORS);
 
 	for (size_t i = 0; i < names.count; i++) {
-		if (lb_word_among(names.at[i], "TLS_*") != of_1_3)
+		if (strstr(names.at[i], "_WITH_"))
+			lb_remark_security(s, "standard names of ciphers up to TLS 1.2 %s",
+					   of_1_3 ? "are left out of the list for TLS 1.3"
+						  : "now count; OpenSSL 3.0 skips them");
+		if (lb_cipher_name_is_of_1_3(names.at[i]) != of_1_3)
 			continue;
 		lb_buffer_put(b, b->size ? ":" : "");
 		lb_buffer_put(b, names.at[i]);
@@ -51,8 +57,8 @@ void lb_tls_policy_write(struct lb_node *tls, const struct lb_stmt *s,
 	struct lb_buffer ciphers = {.job = s->job};
 
 	policy_write_versions(tls, s, policy->versions);
-	policy_add_ciphers(&ciphers, policy->suites, true);
-	policy_add_ciphers(&ciphers, policy->ciphers, false);
+	policy_add_ciphers(&ciphers, s, policy->suites, true);
+	policy_add_ciphers(&ciphers, s, policy->ciphers, false);
 	if (ciphers.size || policy->for_clients)
 		lb_node_text(tls, "ciphers", ciphers.size ? lb_buffer_take(&ciphers) : "system");
 	if (policy->groups[0] || policy->for_clients)
