@@ -57,6 +57,14 @@ def test_help_explains_every_path_and_names_an_unknown_word():
     assert command.stdout.startswith("usage:") and not command.stderr
 
 
+def test_an_argument_with_a_line_end_is_refused_before_anything_is_sent(tmp_path):
+    for given in (["ban", "192.0.2.1\n192.0.2.2", "--for", "1m"], ["ban", "192.0.2.1\r"],
+                  ["flows", "--rule", "a\nreload"], ["top", "--once", "--rule", "a\nreload"],
+                  ["remove", "web", "a\nreload", "--wait", "1s"]):
+        done = run(LBCTL, "--socket", tmp_path / "none", *given, check=False)
+        assert done.returncode == 2 and "has a line end" in done.stderr, done
+
+
 def complete(line, *connection):
     """What the shell completion offers at the end of <line>."""
     line = line.replace("lbctl", str(LBCTL), 1)

@@ -162,6 +162,10 @@ def test_a_jail_with_any_name_owns_its_bans(daemon, fail2ban):
     assert "fail2ban:a_b" in owners(d)
     f2b.tell("unban", FOE[4])
     wait_listed(d, f2b, [])
+    # A filter may find any text in place of an address.
+    f2b.tell("set", names[0], "banip", "192.0.2.1 --json")
+    wait_until(lambda: "--json': expected an address" in f2b.log(), 30, f2b.log)
+    assert not listed(d)
     d.stop()
 
 

@@ -22,11 +22,15 @@
 
 static void ask_put(struct lb_ask *a, const char *bytes, size_t len)
 {
+	/* No quoting protects a line end: the daemon would run the rest as another request. */
+	for (size_t i = 0; i < len; i++)
+		if ((unsigned char)bytes[i] < 0x20 || bytes[i] == 0x7f)
+			a->problem = "an argument has a line end or another control character";
 	/* One byte must remain for the newline. */
-	if (a->failed || len > sizeof(a->text) - 1 - a->len) {
-		a->failed = true;
+	if (len > sizeof(a->text) - 1 - a->len)
+		a->problem = "that is too long for a request";
+	if (a->problem)
 		return;
-	}
 	memcpy(a->text + a->len, bytes, len);
 	a->len += len;
 }
@@ -55,8 +59,7 @@ void lb_ask_add(struct lb_ask *a, const char *word)
 
 void lb_ask_add_option(struct lb_ask *a, const char *key, const char *value)
 {
-	ask_put(a, " ", 1);
-	ask_put(a, key, strlen(key));
+	lb_ask_add(a, key);
 	ask_put(a, "=", 1);
 	ask_put_quoted(a, value);
 }
@@ -139,8 +142,8 @@ int lb_ask_send(int fd, struct lb_ask *a, char **reply, size_t *len)
 	struct lb_ask_reply r = {0};
 	int err;
 
-	if (a->failed)
-		return -EMSGSIZE;
+	if (a->problem)
+		return -EINVAL;
 	a->text[a->len++] = '\n';
 	err = ask_send_all(fd, a->text, a->len);
 	/*

@@ -17,7 +17,7 @@
 struct lb_ask {
 	char text[LB_ADMIN_LINE_MAX + 1]; /* the request line with its newline */
 	size_t len;
-	bool failed; /* the request is longer than the daemon accepts */
+	const char *problem; /* why the request must not be sent; NULL: it may */
 };
 
 /* Adds the command, or a word that it needs. Quotes the word if necessary. */

@@ -264,6 +264,7 @@ static int lbctl_parse_top(struct lb_call *c)
 {
 	const char *every = c->values[LB_CALL_EVERY], *rows = c->values[LB_WORD_LIMIT];
 	uint64_t ms = TOP_EVERY_MS, count = 10;
+	struct lb_ask trial = {0};
 
 	for (size_t i = 0; i < LB_CALL_WORDS; i++)
 		if (c->values[i] && (c->json || !(c->command->options & 1u << i)))
@@ -272,6 +273,9 @@ static int lbctl_parse_top(struct lb_call *c)
 		return lbctl_refuse(every, ": expected a time from 500ms to 10s");
 	if (rows && lb_tool_parse_number(rows, 1, 1000, &count))
 		return lbctl_refuse(rows, ": expected a number of rows");
+	lb_ask_add(&trial, c->values[LB_WORD_RULE] ?: "");
+	if (trial.problem)
+		return lbctl_refuse(trial.problem, "");
 	c->top = (struct lb_top_opts){.rule = c->values[LB_WORD_RULE],
 				      .interval_ms = (uint32_t)ms,
 				      .once = c->values[LB_CALL_ONCE],
@@ -363,7 +367,7 @@ static int lbctl_parse(struct lb_call *c, int argc, char **argv)
 		lb_ask_add(&c->ask, argv[optind++]);
 	if (lbctl_add_options(c))
 		return -EINVAL;
-	return c->ask.failed ? lbctl_refuse("that is too long for a request", "") : 0;
+	return c->ask.problem ? lbctl_refuse(c->ask.problem, "") : 0;
 }
 
 /* Explains <topic>. For a command, an unknown word or NULL, prints the usage. */

@@ -51,7 +51,7 @@ static void top_talk_give_up(struct lb_top_talk *k, struct lb_top *t, uint64_t n
 
 static bool top_talk_ask(struct lb_top_talk *k, struct lb_ask *a)
 {
-	if (a->failed)
+	if (a->problem)
 		return false;
 	a->text[a->len++] = '\n';
 	/*

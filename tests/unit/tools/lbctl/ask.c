@@ -2,6 +2,7 @@
 /* The daemon's parser reads the same words from a request that lbctl has put into it. */
 #include "tools/common/ask.h"
 
+#include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdlib.h>
@@ -28,7 +29,7 @@ static void words_come_back_as_they_were(void **state)
 		lb_ask_add(&a, names[i]);
 		lb_ask_add(&a, names[LB_ARRAY_SIZE(names) - 1 - i]);
 		lb_ask_add_option(&a, "deadline_ms", "5");
-		assert_false(a.failed);
+		assert_null(a.problem);
 		if (lb_admin_request_parse(&r, a.text, a.len, why))
 			fail_msg("%.*s: %s", (int)a.len, a.text, why);
 		assert_string_equal(r.rule, names[i]);
@@ -49,12 +50,31 @@ static void a_request_is_never_longer_than_a_line(void **state)
 
 	memset(word, 'x', LB_ADMIN_LINE_MAX);
 	lb_ask_add(&a, word);
-	assert_false(a.failed);
+	assert_null(a.problem);
 	lb_ask_add(&a, "y");
-	assert_true(a.failed);
+	assert_non_null(a.problem);
 	memset(word, '"', LB_ADMIN_LINE_MAX);
 	lb_ask_add(&b, word);
-	assert_true(b.failed);
+	assert_non_null(b.problem);
+}
+
+static void no_word_becomes_two_words_or_two_requests(void **state)
+{
+	for (char c = 1; c <= ' '; c++) {
+		const char word[] = {'a', c, 'b', '\0'};
+		struct lb_ask asks[3] = {0};
+
+		lb_ask_add(&asks[0], word);
+		lb_ask_add_option(&asks[1], word, "value");
+		lb_ask_add_option(&asks[2], "key", word);
+		for (size_t i = 0; i < LB_ARRAY_SIZE(asks); i++)
+			if (c == ' ')
+				assert_non_null(strstr(asks[i].text, "\"a b\""));
+			else
+				assert_int_equal(
+					lb_ask_send(-1, &asks[i], &(char *){0}, &(size_t){0}),
+					-EINVAL);
+	}
 }
 
 static void a_reply_is_a_whole_line(void **state)
@@ -87,6 +107,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(words_come_back_as_they_were),
 		cmocka_unit_test(a_request_is_never_longer_than_a_line),
+		cmocka_unit_test(no_word_becomes_two_words_or_two_requests),
 		cmocka_unit_test(a_reply_is_a_whole_line),
 	};
 
