@@ -68,7 +68,7 @@ def test_a_list_stays_a_file_only_if_the_daemon_reads_it(importer, tmp_path, ent
     done = importer({"h.cfg": LISTEN + " tcp-request connection reject unless { src -f good }\n",
                      "good": entries})
     rule = yaml.safe_load(done.stdout.replace(str(tmp_path), "FOLDER"))["rules"][0]
-    assert done.returncode == 0 and rule[key] == value
+    assert done.returncode == (2 if key == "deny_list" else 0) and rule[key] == value
 
 
 def test_standard_names_of_ciphers_are_kept_and_named(importer):
@@ -76,6 +76,21 @@ def test_standard_names_of_ciphers_are_kept_and_named(importer):
     done = importer({"h.cfg": LISTEN.replace(":80", f":443 ssl crt a.pem ciphers {name}", 1)})
     assert yaml.safe_load(done.stdout)["rules"][0]["tls"]["ciphers"] == name
     assert done.returncode == 2 and "standard names of ciphers" in done.stderr
+
+
+REJECT = LISTEN + " tcp-request connection reject if { src -f list }\n"
+BY_MAP = LISTEN + "frontend f\n bind :81\n use_backend %[src,map_ip(list)]\n"
+INCLUDE = SERVER.replace("80;", "80; include list;", 1)
+
+
+@pytest.mark.parametrize("entries", ["", "# filled by a script\n\n"])
+def test_an_empty_list_stays_a_file_or_is_a_difference(importer, tmp_path, entries):
+    done = importer({"main": REJECT, "list": entries})
+    assert done.returncode == 0
+    assert yaml.safe_load(done.stdout)["rules"][0]["deny_list_file"] == f"{tmp_path}/list"
+    for text in (REJECT.replace("list }", "list 10.0.0.1 }"), BY_MAP, INCLUDE):
+        done = importer({"main": text})
+        assert done.returncode == 2 and "list is empty" in done.stderr, text
 
 
 def test_a_certificate_beside_the_file_of_nginx_is_found_from_any_folder(importer, tmp_path):

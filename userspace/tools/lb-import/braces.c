@@ -90,6 +90,9 @@ static void braces_include(struct reader *r, const struct lb_stmt *s)
 		lb_remark_skip(s, NULL);
 	else
 		sources = lb_source_include(s, r->source, path);
+	/* This is how nginx includes a list. A pattern often matches files that are out of use. */
+	if (sources.count && !strpbrk(path, "*?[") && lb_stmt_is(r->block, "stream|server|geo|map"))
+		lb_source_report_empty(s, sources.at[0]);
 	for (size_t i = 0; i < sources.count; i++)
 		braces_read_file(r->block, sources.at[i], r->nginx);
 }

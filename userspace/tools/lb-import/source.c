@@ -249,3 +249,14 @@ struct lb_array lb_source_include(const struct lb_stmt *s, const struct lb_sourc
 	}
 	return sources;
 }
+
+void lb_source_report_empty(const struct lb_stmt *s, const struct lb_source *source)
+{
+	const char *at = source->text;
+
+	while (*(at += strspn(at, " \t\n")) == '#')
+		at = strchrnul(at, '\n');
+	if (!*at)
+		lb_remark_security(s, "%s is empty, and entries that it gets later have no effect",
+				   source->path);
+}

@@ -48,5 +48,10 @@ const char *lb_source_absolute(struct lb_job *job, const char *path);
  */
 struct lb_array lb_source_include(const struct lb_stmt *s, const struct lb_source *includer,
 				  const char *pattern);
+/*
+ * Reports <source>, which <s> names, if it has only comments. Such a file waits to be filled, and
+ * the output keeps no trace of it.
+ */
+void lb_source_report_empty(const struct lb_stmt *s, const struct lb_source *source);
 
 #endif

@@ -179,8 +179,8 @@ static bool access_limit(struct list *l, const struct lb_stmt *s, const struct l
 	return true;
 }
 
-/* False if the daemon would refuse the file: it has netmasks, for example, or no entry. */
-static bool access_can_keep_file(const struct lb_job *job, const char *path)
+/* False if the daemon would refuse the file as <key>: it has netmasks, or allows no client. */
+static bool access_can_keep_file(const struct lb_job *job, const char *path, const char *key)
 {
 	int fd = job->isolated ? -1 : lb_regular_file_open(path);
 	LB_AUTO_FCLOSE FILE *in = fd < 0 ? NULL : fdopen(fd, "r");
@@ -194,7 +194,7 @@ static bool access_can_keep_file(const struct lb_job *job, const char *path)
 		return true;
 	}
 	good = !lb_prefix_file_read(in, &prefixes, &line, problem, sizeof(problem)) &&
-	       prefixes.count;
+	       (prefixes.count || !strcmp(key, "deny_list_file"));
 	lb_prefixes_free(&prefixes);
 	return good;
 }
@@ -206,7 +206,7 @@ static bool access_list_file(struct list *l, const struct lb_stmt *s,
 	const char *path = t->files.count == 1 ? lb_haproxy_path(s, "", t->files.at[0]) : NULL;
 
 	if (strcmp(t->fetch, "src") || !path || t->values.count || l->has_accepted ||
-	    lb_node_get(l->guard->rule, key) || !access_can_keep_file(s->job, path))
+	    lb_node_get(l->guard->rule, key) || !access_can_keep_file(s->job, path, key))
 		return false;
 	lb_node_text(l->guard->rule, key, path)->from = s;
 	return true;
