@@ -93,6 +93,22 @@ def test_an_empty_list_stays_a_file_or_is_a_difference(importer, tmp_path, entri
         assert done.returncode == 2 and "list is empty" in done.stderr, text
 
 
+@pytest.mark.parametrize(("files", "both"), [
+    ({"main": REJECT, "list": "10.1.1.1|10.2.2.2|"}, False),
+    ({"main": BY_MAP, "list": "10.1.1.1 a|10.2.2.2 a|"}, False),
+    ({"main": LISTEN + " server t 10.1.1.1:1| server u 10.2.2.2:1|\n"}, False),
+    ({"main": INCLUDE, "list": "deny 10.1.1.1;|deny 10.2.2.2;|"}, True),
+    ({"main": INCLUDE, "list": "deny 10.1.1.1; # old|deny 10.2.2.2;|"}, False)])
+def test_lines_that_end_in_cr_are_read_as_the_original_does_and_named(importer, files, both):
+    def imported(end):
+        return importer({name: text.replace("|", end) for name, text in files.items()})
+    assert imported("\n").stdout == imported("\r\n").stdout == imported("\r\r\n").stdout
+    done = imported("\r")
+    assert done.returncode == 2 and done.stderr.count("differs") == 1
+    assert "end the lines with LF" in done.stderr
+    assert "10.1.1.1" in done.stdout and ("10.2.2.2" in done.stdout) == both
+
+
 def test_a_certificate_beside_the_file_of_nginx_is_found_from_any_folder(importer, tmp_path):
     done = importer({"n.conf": SERVER.replace("80;", "443 ssl; ssl_certificate a.pem;", 1),
                      "a.pem": ""})

@@ -26,7 +26,8 @@ struct lb_source *lb_source_of_bytes(struct lb_job *job, const char *path, const
 	struct lb_source *source = lb_job_new(job, struct lb_source);
 	size_t i = size >= 3 && !memcmp(data, "\xef\xbb\xbf", 3) ? 3 : 0;
 	uint32_t line = 1;
-	char *to;
+	bool is_cut = false, is_reported = false;
+	char *to, *cut;
 
 	job->bytes_read += size;
 	if (job->bytes_read > LB_SOURCE_BYTES_MAX)
@@ -34,7 +35,8 @@ struct lb_source *lb_source_of_bytes(struct lb_job *job, const char *path, const
 	if (size >= 2 && (!memcmp(data, "\xff\xfe", 2) || !memcmp(data, "\xfe\xff", 2)))
 		lb_job_fail(job, "%s:1: the file is in UTF-16: save it as UTF-8", path);
 	to = lb_job_alloc(job, size + 1);
-	*source = (struct lb_source){.job = job, .path = path, .text = to};
+	cut = memchr(data, '\r', size) ? lb_job_alloc(job, size + 1) : to;
+	*source = (struct lb_source){.job = job, .path = path, .text = to, .text_before_cr = cut};
 	for (; i < size; i++) {
 		char c = data[i];
 
@@ -42,8 +44,17 @@ struct lb_source *lb_source_of_bytes(struct lb_job *job, const char *path, const
 			continue;
 		if (c == '\0' || c == LB_MARK)
 			lb_job_fail(job, "%s:%u: this is no text file", path, line);
+		if (!is_reported && i && lb_source_is_behind_cr(data[i - 1], c)) {
+			lb_remark_security(lb_stmt_new(job, path, line),
+					   "a CR alone begins no new line, as in the original, so "
+					   "what follows may be lost: end the lines with LF");
+			is_reported = true;
+		}
+		is_cut = c == '\r' || (is_cut && c != '\n');
 		line += c == '\n';
 		*to++ = c == '\r' || c == '\f' || c == '\v' ? ' ' : c;
+		if (!is_cut)
+			*cut++ = to[-1];
 	}
 	return source;
 }

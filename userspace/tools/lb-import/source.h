@@ -15,11 +15,19 @@ struct lb_source {
 	struct lb_job *job;
 	const char *path;
 	const char *text; /* without byte order mark, carriage returns and control characters */
+	/* The same as HAProxy reads its configuration and patterns: each line up to its first CR. */
+	const char *text_before_cr;
 	const struct lb_source *includer;
 	unsigned int depth;
 	dev_t device;
 	ino_t inode;
 };
+
+/* Whether the character <c> follows a CR in its line. Only LF ends a line in the originals. */
+static inline bool lb_source_is_behind_cr(int previous, int c)
+{
+	return previous == '\r' && c != '\r' && c != '\n';
+}
 
 /* A file of the command line, which may be a pipe; "-" is standard input. */
 struct lb_source *lb_source_open(struct lb_job *job, const char *path);

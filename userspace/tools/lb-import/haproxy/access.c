@@ -196,6 +196,10 @@ static bool access_can_keep_file(const struct lb_job *job, const char *path, con
 	good = !lb_prefix_file_read(in, &prefixes, &line, problem, sizeof(problem)) &&
 	       (prefixes.count || !strcmp(key, "deny_list_file"));
 	lb_prefixes_free(&prefixes);
+	/* The daemon would also obey entries that HAProxy does not see. */
+	rewind(in);
+	for (int previous = 0, c; good && (c = getc_unlocked(in)) != EOF; previous = c)
+		good = !lb_source_is_behind_cr(previous, c);
 	return good;
 }
 

@@ -169,8 +169,10 @@ static void haproxy_read_dispatch(struct reader *r)
 
 void lb_haproxy_read(struct lb_stmt *root, const struct lb_source *source)
 {
-	struct reader r = {
-		.root = root, .at = source->text, .word.job = root->job, .branches.root = root};
+	struct reader r = {.root = root,
+			   .at = source->text_before_cr,
+			   .word.job = root->job,
+			   .branches.root = root};
 
 	for (uint32_t number = 1; *r.at; number++, r.at += !!*r.at) {
 		r.at += strspn(r.at, " \t");
