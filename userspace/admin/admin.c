@@ -62,15 +62,14 @@ struct lb_admin {
 	struct lb_loop *loop;
 	struct lb_watch watch;
 	struct lb_timer retry; /* armed while accepting is paused */
-	struct lb_list clients, jobs;
+	struct lb_list clients;
+	struct lb_admin_jobs jobs;
 	uint32_t clients_count;
 	size_t replies;     /* bytes of all replies that wait for their clients */
 	uint32_t answering; /* atomic: number of clients that are not in state READS */
 	uint32_t changing;  /* atomic: how many of them have <changes> */
 	struct lb_thread thread;
-	bool lingers;              /* after a takeover: see lb_admin_prepare_hand_over() */
-	uint64_t left;             /* how often a job has left for another thread */
-	struct lb_completion back; /* how often one has come back */
+	bool lingers; /* after a takeover: see lb_admin_prepare_hand_over() */
 };
 
 static void admin_serve(struct lb_admin_client *c);
@@ -139,6 +138,7 @@ static void admin_reply(struct lb_admin_client *c, struct lb_admin_text *text)
 
 	if (text->len > REPLIES_MAX - a->replies)
 		lb_admin_text_refuse(text, "others have yet to take their replies: try again");
+	c->job = NULL;
 	c->reply = *text;
 	*text = (struct lb_admin_text){0};
 	c->sent = 0;
@@ -170,119 +170,17 @@ static bool admin_write_reply(struct lb_admin_client *c)
 
 /* --- jobs ------------------------------------------------------------------------------------- */
 
-static void admin_job_free(struct lb_admin_job *job)
+/* Calls the function that answers the job's command. */
+static void admin_answer(struct lb_admin_job *job)
 {
-	if (job->drop)
-		job->drop(job);
-	free(job->work);
-	lb_timer_stop(job->loop, &job->timer);
-	lb_list_remove(&job->node);
-	lb_admin_text_fini(&job->reply);
-	json_decref(job->head);
-	free(job);
-}
+	static void (*const by[])(struct lb_admin_job * job) = {
+#define LB_COMMAND(symbol, name, rights, needs, options, answer, show, help) \
+	lb_admin_answer_##answer,
+#define LB_REQUEST(symbol, name, answer) lb_admin_answer_##answer,
+#include "admin/commands.def"
+	};
 
-/* Continues a job that is back. Several callers may notice that, but only one calls next(). */
-static void admin_job_next(struct lb_admin_job *job)
-{
-	if (__atomic_exchange_n(&job->woken, false, __ATOMIC_ACQ_REL))
-		job->next(job);
-}
-
-/*
- * Continues all jobs that are back. The caller names no job, because that job may have ended
- * meanwhile.
- */
-static void admin_on_back(void *arg)
-{
-	struct lb_admin *a = arg;
-	struct lb_list *node = a->jobs.next, *next;
-
-	for (; node != &a->jobs; node = next) {
-		next = node->next;
-		admin_job_next(lb_container_of(node, struct lb_admin_job, node));
-	}
-}
-
-void *lb_admin_job_work(struct lb_admin_job *job, size_t size,
-			void (*drop)(struct lb_admin_job *job))
-{
-	job->work = calloc(1, size);
-	if (!job->work) {
-		lb_admin_job_refuse(job, "out of memory");
-		return NULL;
-	}
-	job->drop = drop;
-	return job->work;
-}
-
-static void admin_on_waited(struct lb_timer *t)
-{
-	struct lb_admin_job *job = lb_container_of(t, struct lb_admin_job, timer);
-
-	job->next(job);
-}
-
-void lb_admin_job_wait(struct lb_admin_job *job, uint64_t ms,
-		       void (*next)(struct lb_admin_job *job))
-{
-	job->next = next;
-	lb_timer_start(job->loop, &job->timer, ms);
-}
-
-void lb_admin_job_defer(struct lb_admin_job *job, void (*next)(struct lb_admin_job *job))
-{
-	job->next = next;
-	job->admin->left++;
-}
-
-void lb_admin_job_undefer(struct lb_admin_job *job)
-{
-	job->admin->left--;
-}
-
-void lb_admin_job_back(struct lb_admin_job *job)
-{
-	struct lb_admin *a = job->admin;
-
-	__atomic_store_n(&job->woken, true, __ATOMIC_RELEASE);
-	/*
-	 * The admin thread may free the job as soon as it is woken. If lb_loop_post() has no
-	 * memory, the timer of a client finds the job.
-	 */
-	(void)lb_loop_post(a->loop, admin_on_back, a);
-	lb_complete(&a->back);
-}
-
-void lb_admin_job_end(struct lb_admin_job *job)
-{
-	struct lb_admin_client *c = job->client;
-
-	if (c) {
-		c->job = NULL;
-		if (job->reply.failed)
-			lb_admin_text_refuse(&job->reply,
-					     "the reply is too large: ask for less of it");
-		admin_reply(c, &job->reply);
-	}
-	admin_job_free(job);
-}
-
-void lb_admin_job_refuse(struct lb_admin_job *job, const char *why)
-{
-	lb_admin_text_refuse(&job->reply, why);
-	lb_admin_job_end(job);
-}
-
-void lb_admin_job_answer(struct lb_admin_job *job, json_t *head)
-{
-	if (!head) {
-		lb_admin_job_refuse(job, "out of memory");
-		return;
-	}
-	lb_admin_text_begin(&job->reply, head);
-	lb_admin_text_end(&job->reply);
-	lb_admin_job_end(job);
+	by[job->request.verb](job);
 }
 
 static void admin_answer_line(struct lb_admin_client *c, const char *line, size_t len)
@@ -296,21 +194,19 @@ static void admin_answer_line(struct lb_admin_client *c, const char *line, size_
 		admin_close_client(c);
 		return;
 	}
-	job->admin = a;
 	job->opts = &a->opts;
 	job->loop = a->loop;
 	job->client = c;
 	job->begin_ms = lb_loop_now_ms(a->loop);
-	lb_timer_init(&job->timer, admin_on_waited);
 	c->job = job;
-	lb_list_append(&a->jobs, &job->node);
+	lb_admin_jobs_add(&a->jobs, job);
 	err = lb_admin_request_parse(&job->request, line, len, why);
 	c->changes = !err && lb_admin_request_changes(&job->request);
 	admin_enter(c, BUSY);
 	if (err)
 		lb_admin_job_refuse(job, why);
 	else
-		lb_admin_answer(job);
+		admin_answer(job);
 }
 
 /* --- lines ------------------------------------------------------------------------------------ */
@@ -407,7 +303,7 @@ static void admin_on_time(struct lb_timer *t)
 
 	if (c->state == BUSY && ms < BUSY_MS) {
 		lb_timer_start(c->admin->loop, t, LOOK_MS);
-		admin_on_back(c->admin);
+		lb_admin_jobs_continue(&c->admin->jobs);
 		return;
 	}
 	admin_close_client(c);
@@ -525,8 +421,8 @@ int lb_admin_open(struct lb_admin **ret, const struct lb_admin_opts *opts)
 	a->socket.fd = a->own.fd = a->watch.fd = -1;
 	lb_timer_init(&a->retry, admin_on_retry);
 	lb_list_init(&a->clients);
-	lb_list_init(&a->jobs);
-	a->back = LB_COMPLETION_INIT;
+	a->jobs = (struct lb_admin_jobs){.back = LB_COMPLETION_INIT, .reply = admin_reply};
+	lb_list_init(&a->jobs.all);
 	err = lb_loop_new(&a->loop);
 	if (!err)
 		err = admin_open_socket(a);
@@ -638,9 +534,7 @@ void lb_admin_close(struct lb_admin **pa)
 	while (!lb_list_empty(&a->clients))
 		admin_close_client(lb_container_of(a->clients.next, struct lb_admin_client, node));
 	/* This ends, because workers and health checks run until after lb_admin_close(). */
-	lb_completion_wait(&a->back, a->left);
-	while (!lb_list_empty(&a->jobs))
-		admin_job_free(lb_container_of(a->jobs.next, struct lb_admin_job, node));
+	lb_admin_jobs_fini(&a->jobs);
 	if (a->loop) {
 		lb_timer_stop(a->loop, &a->retry);
 		lb_watch_remove(a->loop, &a->watch);

@@ -9,22 +9,9 @@
 #ifndef LB_ADMIN_ADMIN_H
 #define LB_ADMIN_ADMIN_H
 
-#include "flow/store.h"
+#include "admin/job.h"
 
 struct lb_admin;
-struct lb_backends;
-struct lb_service;
-
-/* All pointers must stay valid until lb_admin_close(). */
-struct lb_admin_opts {
-	const char *socket;   /* the path, as in lb.yaml */
-	const char *instance; /* name of the instance; NULL: the default instance */
-	struct lb_service *service;
-	struct lb_backends *backends;
-	const struct lb_flow_stores *stores;
-	uint32_t workers_count;
-	int fd; /* a listening socket of the previous daemon, always taken over; -1: none */
-};
 
 /*
  * Opens the socket. Clients can connect, and wait until lb_admin_start(). Returns 0, or -errno

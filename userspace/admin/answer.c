@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Answers the commands that need no other thread, and calls the functions that answer the others.
- * This file must never change a flow or a backend itself.
+ * Answers the commands that need no other thread. This file must never change a flow or a backend
+ * itself.
  */
 #include <errno.h>
 #include <unistd.h>
@@ -291,16 +291,4 @@ void lb_admin_answer_source(struct lb_admin_job *job)
 		lb_admin_job_refuse(job, why);
 	else
 		lb_admin_job_answer(job, json_object());
-}
-
-void lb_admin_answer(struct lb_admin_job *job)
-{
-	static void (*const by[])(struct lb_admin_job * job) = {
-#define LB_COMMAND(symbol, name, rights, needs, options, answer, show, help) \
-	lb_admin_answer_##answer,
-#define LB_REQUEST(symbol, name, answer) lb_admin_answer_##answer,
-#include "admin/commands.def"
-	};
-
-	by[job->request.verb](job);
 }

@@ -4,24 +4,47 @@
  * then another thread works on it, and returns it with lb_admin_job_back(). The client may
  * disconnect meanwhile; the other thread does not notice.
  *
- *   lb_admin_answer() --answered--------------------------------> lb_admin_job_end()
+ *   lb_admin_answer_*() --answered------------------------------> lb_admin_job_end()
  *          |                                                              ^
  *          +-- away: workers, the health thread --back--> job->next() ----+
  */
 #ifndef LB_ADMIN_JOB_H
 #define LB_ADMIN_JOB_H
 
-#include "admin/admin.h"
 #include "admin/request.h"
 #include "admin/text.h"
 #include "base/list.h"
+#include "flow/store.h"
 #include "loop/loop.h"
+#include "loop/thread.h"
 
 struct lb_admin_client;
+struct lb_backends;
+struct lb_service;
+
+/* All pointers must stay valid until lb_admin_close(). */
+struct lb_admin_opts {
+	const char *socket;   /* the path, as in lb.yaml */
+	const char *instance; /* name of the instance; NULL: the default instance */
+	struct lb_service *service;
+	struct lb_backends *backends;
+	const struct lb_flow_stores *stores;
+	uint32_t workers_count;
+	int fd; /* a listening socket of the previous daemon, always taken over; -1: none */
+};
+
+/* The jobs of an admin socket. */
+struct lb_admin_jobs {
+	struct lb_list all;
+	uint64_t left;             /* how often a job has left for another thread */
+	struct lb_completion back; /* how often one has come back */
+	/* Takes over the reply of a job that ends. */
+	void (*reply)(struct lb_admin_client *client, struct lb_admin_text *text);
+};
 
 struct lb_admin_job {
 	struct lb_list node; /* in the list of all jobs */
-	struct lb_admin *admin;
+	struct lb_admin_jobs *jobs;
 	const struct lb_admin_opts *opts;
 	struct lb_loop *loop;           /* the event loop of the admin thread */
 	struct lb_admin_client *client; /* NULL: the client has disconnected */
@@ -40,6 +63,16 @@ struct lb_admin_job {
 	/* Frees what <work> owns, or is NULL; never called while the job is away. */
 	void (*drop)(struct lb_admin_job *job);
 };
+
+/* Takes over a new <job>, which is from calloc(3). Admin thread. */
+void lb_admin_jobs_add(struct lb_admin_jobs *jobs, struct lb_admin_job *job);
+/*
+ * Continues all jobs of a struct lb_admin_jobs that are back. The caller names no job, because that
+ * job may have ended meanwhile. Admin thread.
+ */
+void lb_admin_jobs_continue(void *jobs);
+/* Waits for the jobs that are away, and frees all. The admin thread must have stopped. */
+void lb_admin_jobs_fini(struct lb_admin_jobs *jobs);
 
 /*
  * Returns job->work: <size> bytes of zeros, which are freed with the job. NULL: out of memory, and
@@ -72,36 +105,9 @@ void lb_admin_job_answer(struct lb_admin_job *job, json_t *head);
  * The functions that commands.def names. Each of them makes sure that the job ends, now or later.
  * They run in the admin thread.
  */
-void lb_admin_answer_status(struct lb_admin_job *job);
-void lb_admin_answer_backends(struct lb_admin_job *job);
-void lb_admin_answer_flows(struct lb_admin_job *job);
-void lb_admin_answer_kill(struct lb_admin_job *job);
-void lb_admin_answer_log(struct lb_admin_job *job);
-void lb_admin_answer_reload(struct lb_admin_job *job);
-void lb_admin_answer_upgrade(struct lb_admin_job *job);
-void lb_admin_answer_metrics(struct lb_admin_job *job);
-void lb_admin_answer_overview(struct lb_admin_job *job);
-void lb_admin_answer_cluster(struct lb_admin_job *job);
-void lb_admin_answer_version(struct lb_admin_job *job);
-void lb_admin_answer_alive(struct lb_admin_job *job);
-void lb_admin_answer_ready(struct lb_admin_job *job);
-void lb_admin_answer_sticky(struct lb_admin_job *job);
-void lb_admin_answer_xdp(struct lb_admin_job *job);
-void lb_admin_answer_set(struct lb_admin_job *job);
-void lb_admin_answer_add(struct lb_admin_job *job);
-void lb_admin_answer_remove(struct lb_admin_job *job);
-void lb_admin_answer_ban(struct lb_admin_job *job);
-void lb_admin_answer_unban(struct lb_admin_job *job);
-void lb_admin_answer_bans(struct lb_admin_job *job);
-void lb_admin_answer_changes(struct lb_admin_job *job);
-void lb_admin_answer_revert(struct lb_admin_job *job);
-void lb_admin_answer_explain(struct lb_admin_job *job);
-void lb_admin_answer_certificates(struct lb_admin_job *job);
-void lb_admin_answer_source(struct lb_admin_job *job);
-void lb_admin_answer_leave(struct lb_admin_job *job);
-void lb_admin_answer_rejoin(struct lb_admin_job *job);
-
-/* Calls the function that answers the job's command. */
-void lb_admin_answer(struct lb_admin_job *job);
+#define LB_COMMAND(symbol, name, rights, needs, options, answer, show, help) \
+	void lb_admin_answer_##answer(struct lb_admin_job *job);
+#define LB_REQUEST(symbol, name, answer) void lb_admin_answer_##answer(struct lb_admin_job *job);
+#include "admin/commands.def"
 
 #endif
