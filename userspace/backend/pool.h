@@ -136,8 +136,8 @@ struct lb_backend {
 	uint32_t limit;  /* connections it may have; 0: no limit */
 	uint8_t out;     /* atomic: enum lb_backend_out; 0: it gets new flows */
 	bool found_down; /* atomic: LB_BACKEND_DOWN is from a check, not `initial: unknown` */
-	bool same_host;  /* its bytes may skip TCP: see kernel/same_host/same_host.h */
-	struct lb_sources *sources;      /* atomic: own addresses for connections to it */
+	_Atomic bool same_host;     /* its bytes may skip TCP: see kernel/same_host/same_host.h */
+	struct lb_sources *sources; /* atomic: own addresses for connections to it */
 	struct lb_sources *sources_made; /* all that were ever set, see source.h */
 	/* Under the lock. */
 	struct lb_list node; /* in pool->left after it has left the set */

@@ -27,11 +27,20 @@ struct lb_tls_secrets;
 /*
  * A rule in service, shared by all workers. A reload may replace <config> at any time by another
  * configuration with the same name: readers keep no pointer into it beyond the current event-loop
- * iteration.
+ * iteration. Each use of <config> loads it again, so keep it in a variable where keys must agree.
+ *
+ * Workers that search the array of rules read the members before <id> in unused elements too.
  */
 struct lb_rule {
-	const struct lb_rule_config *config;
-	uint64_t id; /* never used again; not 0 */
+	/*
+	 * Called for every flow that shows backend <b> failing. <client> is the lb_client_hash() of
+	 * the client that may have caused the failure; 0: no client can have caused it. Any worker
+	 * calls it; it must not block. Atomic; NULL: failures are not reported.
+	 */
+	void (*failed)(const struct lb_rule *rule, struct lb_backend *b, uint64_t client);
+	_Atomic(const struct lb_rule_config *) config; /* NULL: the element is unused */
+	_Atomic bool hidden; /* it is about to be freed: see lb_rule_is_visible() */
+	uint64_t id;         /* never used again; not 0 */
 	uint32_t index;
 	/* Atomic: lb_router_terms() for new backends, also of its routes. See session/terms.h. */
 	uint32_t terms;
@@ -67,15 +76,10 @@ struct lb_rule {
 	struct lb_ban_list *bans; /* those of all rules; borrowed, they outlive the rule */
 	/* Secrets for TLS tickets that all nodes can decrypt; borrowed, they outlive the rule. */
 	struct lb_tls_secrets *secrets;
-	/*
-	 * Called for every flow that shows backend <b> failing. <client> is the lb_client_hash() of
-	 * the client that may have caused the failure; 0: no client can have caused it. Any worker
-	 * calls it; it must not block. Atomic; NULL: failures are not reported.
-	 */
-	void (*failed)(const struct lb_rule *rule, struct lb_backend *b, uint64_t client);
 	/* Called like <failed>, for a flow that shows that the ejected backend <b> works. */
 	void (*recovered)(struct lb_backend *b);
-	bool same_host; /* bytes of its flows may skip TCP: see kernel/same_host/same_host.h */
+	_Atomic bool
+		same_host; /* its flows' bytes may skip TCP: see kernel/same_host/same_host.h */
 	/*
 	 * Atomic: what keeps all new connections of the rule off the path `nat`: its settings, the
 	 * daemon's rights or this host. LB_WHY_NONE: the kernel decides for each connection.
@@ -136,12 +140,21 @@ static inline void lb_rule_recovered(const struct lb_rule *rule, struct lb_backe
 		recovered(b);
 }
 
+/*
+ * Whether a worker may use an element that none of its flows holds, until its iteration ends. The
+ * main thread hides a rule and waits for all workers before it frees the rule.
+ */
+static inline bool lb_rule_is_visible(const struct lb_rule *rule)
+{
+	return !rule->hidden && rule->config;
+}
+
 /* Finds the one of <rules> whose name has <hash>, as the kernel's entries know it. NULL: none. */
 static inline const struct lb_rule *lb_rule_find_by_hash(const struct lb_rule *rules, size_t count,
 							 uint32_t hash)
 {
 	for (size_t i = 0; i < count; i++)
-		if (rules[i].config && lb_hash_name(rules[i].config->name) == hash)
+		if (lb_rule_is_visible(&rules[i]) && lb_hash_name(rules[i].config->name) == hash)
 			return &rules[i];
 	return NULL;
 }

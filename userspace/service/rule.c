@@ -351,6 +351,7 @@ static bool rule_try_free(struct lb_service *s, struct lb_rule *rule)
 {
 	const char *name = rule->config->name;
 
+	rule->hidden = true;
 	/*
 	 * When this returns, each worker has ended the iteration in which it saw the last flow end.
 	 */
@@ -362,6 +363,7 @@ static bool rule_try_free(struct lb_service *s, struct lb_rule *rule)
 		lb_sticky_tables_sweep(s);
 	}
 	lb_service_let_go(s);
+	rule->hidden = false;
 	return !rule->config;
 }
 
@@ -387,6 +389,10 @@ bool lb_rule_free_retired(struct lb_service *s)
 
 void lb_rule_free(struct lb_service *s, struct lb_rule *rule)
 {
+	const struct lb_rule unused = {.index = rule->index, .secrets = rule->secrets};
+	const size_t shared = offsetof(struct lb_rule, id);
+
+	rule->config = NULL;
 	lb_backends_free_pool(rule);
 	if (!rule->of)
 		lb_rule_limit_free(&rule->limit);
@@ -399,5 +405,5 @@ void lb_rule_free(struct lb_service *s, struct lb_rule *rule)
 	s->states[rule->index] = (struct lb_rule_state){0};
 	if (s->before_counters)
 		s->before_counters[rule->index] = (struct lb_counters){0};
-	*rule = (struct lb_rule){.index = rule->index, .secrets = rule->secrets};
+	memcpy((char *)rule + shared, (const char *)&unused + shared, sizeof(unused) - shared);
 }

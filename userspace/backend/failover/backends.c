@@ -403,7 +403,7 @@ static int backends_commit_one(struct lb_backends *b, struct lb_backends_change 
 	struct lb_backend_set **current = &b->sets[c->rule->index];
 	struct lb_backend_set *old = *current;
 
-	__atomic_store_n(&c->rule->config, c->config, __ATOMIC_RELEASE);
+	c->rule->config = c->config;
 	if (!c->set)
 		return lb_backend_set_keep(old, c->checks_changed);
 	backends_listen_to_flows(c->rule);
@@ -477,7 +477,7 @@ static void backends_do_try_free(void *arg)
 	w->err = lb_pool_is_unused(rule->pool) ? 0 : -EBUSY;
 	if (!w->err) {
 		/* Other functions of this thread skip elements without a config. */
-		__atomic_store_n(&rule->config, NULL, __ATOMIC_RELEASE);
+		rule->config = NULL;
 		lb_backends_free_pool(rule);
 	}
 }

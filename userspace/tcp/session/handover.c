@@ -159,7 +159,8 @@ static void handover_take_waiter(struct lb_handover *h, struct lb_session *s)
 
 static void handover_take_slots(struct lb_handover *h, struct lb_session *s)
 {
-	if (!lb_config_has_rule_limit(s->rule->config) && !(s->backend && s->backend->limit))
+	if (!lb_config_has_rule_limit(s->rule->config) &&
+	    !(s->backend && __atomic_load_n(&s->backend->limit, __ATOMIC_RELAXED)))
 		return;
 	lb_slots_release_client(&s->slots, &s->client);
 	h->slots = lb_slots_split(&s->slots);

@@ -52,7 +52,8 @@ void lb_stalled_check(struct lb_flow_env *env)
 			lb_walk_begin(env, walk);
 			return;
 		}
-		if (!s->served_by->failed || !s->carrying || s->stalled || !stalled_has_repeated(s))
+		if (!__atomic_load_n(&s->served_by->failed, __ATOMIC_RELAXED) || !s->carrying ||
+		    s->stalled || !stalled_has_repeated(s))
 			continue;
 		s->stalled = true;
 		lb_causes_flow_failed(s->backend, "data was not acknowledged");

@@ -268,7 +268,7 @@ static int session_enter_limits(struct lb_session *s, const struct lb_backend *b
 	struct lb_bandwidth_share *share;
 	int err;
 
-	if (!s->rule->bandwidth_limit)
+	if (!__atomic_load_n(&s->rule->bandwidth_limit, __ATOMIC_ACQUIRE))
 		return 0;
 	share = lb_slab_get(slab);
 	if (!share)

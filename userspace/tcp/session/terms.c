@@ -23,7 +23,7 @@ void lb_terms_take(struct lb_session *s, struct lb_tls *tls, struct lb_backend_t
 	lb_carrier_keep_off(&s->pair, LB_CARRIER_GRAFT, paths.obstacle[LB_CARRIER_GRAFT]);
 	lb_carrier_keep_off(&s->pair, LB_CARRIER_SOCKMAP, paths.obstacle[LB_CARRIER_SOCKMAP]);
 	/* A rule keeps its buckets when a reload removes the limit. */
-	if (s->rule->bandwidth_limit)
+	if (__atomic_load_n(&s->rule->bandwidth_limit, __ATOMIC_RELAXED))
 		lb_carrier_keep_off(&s->pair, LB_CARRIER_GRAFT, LB_WHY_LIMITED);
 	if (tls || backend_tls)
 		lb_carrier_fix(&s->pair, &lb_tls_relay);

@@ -126,7 +126,7 @@ static inline const struct lb_rule *table_timeouts_rule(struct lb_flow_table *ft
 	if (rule)
 		return rule;
 	/* At least one rule is always in service. */
-	for (rule = ft->opts.rules; !rule->config;)
+	for (rule = ft->opts.rules; !lb_rule_is_visible(rule);)
 		rule++;
 	return rule;
 }
