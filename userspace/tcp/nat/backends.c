@@ -323,12 +323,14 @@ void lb_nat_backends_count_failures(struct lb_nat_backends *all, struct lb_accou
 	const struct lb_nat_backend *shared = lb_nat_backend(all->nat, index);
 	struct nat_entry *e = &all->entries[index];
 
+	if (!backends_is_owned(e))
+		return; /* another thread may be filling it */
 	for (enum lb_nat_failure how = 0; how < LB_NAT_FAILURE_MAX_; how++) {
 		uint32_t now = __atomic_load_n(&shared->failed[how], __ATOMIC_RELAXED);
 		uint32_t count = now - e->failed[how];
 
 		e->failed[how] = now;
-		if (count && backends_is_owned(e))
+		if (count)
 			lb_nat_record_failed(account, &e->owner, how, count);
 	}
 }
