@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Answers `explain` with what service/prospect.h finds. docs/explain.md lists the members of the
+ * Answers `explain` with what service/dry_run.h finds. docs/explain.md lists the members of the
  * reply, which scripts read.
  */
 #include <string.h>
@@ -13,7 +13,7 @@
 #include "base/server_addr.h"
 #include "base/unix_addr.h"
 #include "service/bans.h"
-#include "service/prospect.h"
+#include "service/dry_run.h"
 #include "service/rule_path.h"
 
 /* One rule's part of a request. The service is held. */
@@ -22,7 +22,7 @@ struct question {
 	const struct lb_addr *client;
 	const struct lb_rule *rule;
 	const struct lb_rule *only; /* the SNI route that the request names; NULL: none */
-	struct lb_admission_prospect admission;
+	struct lb_admission_dry_run admission;
 	struct lb_outcome best;         /* among the rule's own backends and those of its routes */
 	bool same_family, other_family; /* the client may get a backend of such an address family */
 	bool failed;                    /* memory ran out */
@@ -100,7 +100,7 @@ static void explain_ban(struct question *q, json_t *checks)
 
 static void explain_lists(struct question *q, json_t *checks)
 {
-	const struct lb_admission_prospect *a = &q->admission;
+	const struct lb_admission_dry_run *a = &q->admission;
 	const struct lb_rule_config *c = q->rule->config;
 
 	if (c->accept_proxy_protocol_count)
@@ -142,7 +142,7 @@ static json_t *explain_rate(const struct question *q)
 
 static void explain_limits(struct question *q, json_t *checks)
 {
-	const struct lb_admission_prospect *a = &q->admission;
+	const struct lb_admission_dry_run *a = &q->admission;
 	const struct lb_rule_config *c = q->rule->config;
 
 	if (c->client_connection_limit)
@@ -172,12 +172,12 @@ static json_t *explain_checks(struct question *q)
 
 /* --- backends --------------------------------------------------------------------------------- */
 
-static json_t *explain_backends(struct question *q, const struct lb_select_prospect *p)
+static json_t *explain_backends(struct question *q, const struct lb_select_dry_run *p)
 {
 	json_t *backends = json_array();
 	char addr[LB_ADDR_STR_MAX];
 
-	for (uint32_t i = 0; i < p->count && i < LB_SELECT_PROSPECT_MAX; i++) {
+	for (uint32_t i = 0; i < p->count && i < LB_SELECT_DRY_RUN_MAX; i++) {
 		const struct lb_backend *b = p->backends[i];
 		bool same = b->addr.sa.sa_family == q->client->sa.sa_family;
 
@@ -200,9 +200,9 @@ static json_t *explain_destination(struct question *q, const struct lb_rule *rul
 #include "config/balance.def"
 #undef LB_BALANCE_METHOD
 	};
-	LB_AUTO(lb_backend_prospect_fini) struct lb_backend_prospect p = {};
+	LB_AUTO(lb_backend_dry_run_fini) struct lb_backend_dry_run p = {};
 
-	lb_prospect_backends(rule, q->client, &p);
+	lb_dry_run_backends(rule, q->client, &p);
 	if (p.outcome.verdict < q->best.verdict || q->best.reason == LB_REASON_UNKNOWN_NAME)
 		q->best = p.outcome;
 	return explain_merge(
@@ -392,7 +392,7 @@ static json_t *explain_rule(const struct lb_service *s, const struct lb_addr *cl
 	json_t *routes = explain_routes(&q);
 	struct lb_outcome outcome;
 
-	lb_prospect_admission(q.rule, client, &q.admission);
+	lb_dry_run_admission(q.rule, client, &q.admission);
 	outcome = lb_outcome_then(q.admission.outcome, q.best);
 	explain_merge(&q, row, explain_direct(&q, outcome));
 	explain_merge(&q, row,

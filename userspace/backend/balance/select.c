@@ -689,7 +689,7 @@ void lb_select_release(struct lb_select *sel, struct lb_backend *b)
 		lb_pool_free_backend(b);
 }
 
-/* --- prospects -------------------------------------------------------------------------------- */
+/* --- dry runs --------------------------------------------------------------------------------- */
 
 /* Picks as for a connection, and puts the method's turns and random numbers back. */
 static struct lb_backend *select_pick_on_trial(struct lb_select *sel,
@@ -714,9 +714,9 @@ static struct lb_backend *select_pick_on_trial(struct lb_select *sel,
 	return b;
 }
 
-static void select_add_prospect(struct lb_select_prospect *p, struct lb_backend *b)
+static void select_dry_run_add(struct lb_select_dry_run *p, struct lb_backend *b)
 {
-	if (p->count < LB_SELECT_PROSPECT_MAX) {
+	if (p->count < LB_SELECT_DRY_RUN_MAX) {
 		p->backends[p->count] = b;
 		b->holders++;
 	}
@@ -724,8 +724,8 @@ static void select_add_prospect(struct lb_select_prospect *p, struct lb_backend 
 }
 
 /* Adds <picked>, and the backends that turns, load or chance may select in its place. */
-static void select_add_prospects(const struct lb_select *sel, const struct lb_select_ask *ask,
-				 const struct lb_backend *picked, struct lb_select_prospect *p)
+static void select_dry_run_add_all(const struct lb_select *sel, const struct lb_select_ask *ask,
+				   const struct lb_backend *picked, struct lb_select_dry_run *p)
 {
 	enum lb_balance_fallback how = sel->table.ops.fallback;
 	bool varies = how == LB_BALANCE_BY_TURN || how == LB_BALANCE_BY_LOAD;
@@ -735,12 +735,12 @@ static void select_add_prospects(const struct lb_select *sel, const struct lb_se
 
 		if (b == picked ||
 		    (varies && b->tier == picked->tier && select_can_take(sel, b, ask)))
-			select_add_prospect(p, b);
+			select_dry_run_add(p, b);
 	}
 }
 
 void lb_select_foresee(struct lb_select *sel, struct lb_select_ask ask, bool later, uint64_t now_ms,
-		       struct lb_select_prospect *ret)
+		       struct lb_select_dry_run *ret)
 {
 	struct lb_backend *own, *picked;
 
@@ -749,17 +749,17 @@ void lb_select_foresee(struct lb_select *sel, struct lb_select_ask ask, bool lat
 	sel->search++;
 	own = ask.sticky && !ask.ejected ? lb_select_sticky_backend(sel, &ask) : NULL;
 	picked = own ? NULL : select_pick_on_trial(sel, &ask, later, now_ms);
-	*ret = (struct lb_select_prospect){.sticky = own};
+	*ret = (struct lb_select_dry_run){.sticky = own};
 	if (own && select_has_capacity(sel, own))
-		select_add_prospect(ret, own);
+		select_dry_run_add(ret, own);
 	if (picked)
-		select_add_prospects(sel, &ask, picked, ret);
+		select_dry_run_add_all(sel, &ask, picked, ret);
 	ret->full = !ret->count && select_is_worth_waiting(sel, &ask);
 	select_unlock(sel);
 }
 
-void lb_select_prospect_fini(struct lb_select_prospect *p)
+void lb_select_dry_run_fini(struct lb_select_dry_run *p)
 {
-	for (uint32_t i = 0; i < LB_SELECT_PROSPECT_MAX; i++)
+	for (uint32_t i = 0; i < LB_SELECT_DRY_RUN_MAX; i++)
 		lb_pool_put(&p->backends[i]);
 }

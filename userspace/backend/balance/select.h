@@ -182,24 +182,24 @@ void lb_select_end_doubt(struct lb_select *sel, struct lb_backend *b);
 struct lb_backend *lb_select_take_ejected(struct lb_select *sel, const struct lb_select_ask *ask,
 					  bool later, uint64_t now_ms);
 
-/* Most backends that a prospect names. */
-#define LB_SELECT_PROSPECT_MAX 16u
+/* Most backends that a dry run names. */
+#define LB_SELECT_DRY_RUN_MAX 16u
 /* Which backend a connection would get. */
-struct lb_select_prospect {
+struct lb_select_dry_run {
 	uint32_t count; /* backends that it may get; 0: none can take it */
 	/* The first of them, each with a reference. The rest of the array is NULL. */
-	struct lb_backend *backends[LB_SELECT_PROSPECT_MAX];
+	struct lb_backend *backends[LB_SELECT_DRY_RUN_MAX];
 	bool sticky; /* the client has its own backend, which it gets or waits for */
 	bool full;   /* without a backend: an acceptable one is only full at the moment */
 };
 /*
  * Tells what lb_select_take() would do, or with ask->ejected lb_select_take_ejected(), which
  * <later> and <now_ms> are for. It counts no connection, uses no turn and moves no sticky client.
- * <ask> is that of a first try. Call lb_select_prospect_fini() afterwards. Any thread.
+ * <ask> is that of a first try. Call lb_select_dry_run_fini() afterwards. Any thread.
  */
 void lb_select_foresee(struct lb_select *sel, struct lb_select_ask ask, bool later, uint64_t now_ms,
-		       struct lb_select_prospect *ret);
-void lb_select_prospect_fini(struct lb_select_prospect *p);
+		       struct lb_select_dry_run *ret);
+void lb_select_dry_run_fini(struct lb_select_dry_run *p);
 
 /* Whether <ask> accepts any backend of the tier that is to serve it, even a full one. */
 bool lb_select_accepts_any(struct lb_select *sel, const struct lb_select_ask *ask);

@@ -5,8 +5,8 @@
  *
  * The service is held, also while the caller reads the results.
  */
-#ifndef LB_SERVICE_PROSPECT_H
-#define LB_SERVICE_PROSPECT_H
+#ifndef LB_SERVICE_DRY_RUN_H
+#define LB_SERVICE_DRY_RUN_H
 
 #include "backend/balance/select.h"
 #include "rule/limits/rate_limit.h"
@@ -35,7 +35,7 @@ struct lb_list_match {
 };
 
 /* What the bans, lists and limits of a rule say. Members for keys that it lacks are zeros. */
-struct lb_admission_prospect {
+struct lb_admission_dry_run {
 	struct lb_outcome outcome;          /* of all members but the first two */
 	bool listens;                       /* the rule has an address of the client's family */
 	const struct lb_prefix *trusted_by; /* the entry of `accept_proxy_protocol`; NULL: none */
@@ -45,18 +45,18 @@ struct lb_admission_prospect {
 	uint64_t token_in_ms; /* without a token: the time until the next one */
 };
 /* <rule> is no SNI route. */
-void lb_prospect_admission(const struct lb_rule *rule, const struct lb_addr *client,
-			   struct lb_admission_prospect *ret);
+void lb_dry_run_admission(const struct lb_rule *rule, const struct lb_addr *client,
+			  struct lb_admission_dry_run *ret);
 
 /* Where a client goes once it is admitted. */
-struct lb_backend_prospect {
+struct lb_backend_dry_run {
 	struct lb_outcome outcome;
-	struct lb_select_prospect selected;
+	struct lb_select_dry_run selected;
 	bool ejected; /* the backends are ejected ones, because no other one can take it */
 };
-/* <rule> may be an SNI route. Call lb_backend_prospect_fini() afterwards. */
-void lb_prospect_backends(const struct lb_rule *rule, const struct lb_addr *client,
-			  struct lb_backend_prospect *ret);
-void lb_backend_prospect_fini(struct lb_backend_prospect *p);
+/* <rule> may be an SNI route. Call lb_backend_dry_run_fini() afterwards. */
+void lb_dry_run_backends(const struct lb_rule *rule, const struct lb_addr *client,
+			 struct lb_backend_dry_run *ret);
+void lb_backend_dry_run_fini(struct lb_backend_dry_run *p);
 
 #endif

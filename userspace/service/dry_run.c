@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See prospect.h. The order of the questions is that of the stages in tcp/session/session.c and of
+ * See dry_run.h. The order of the questions is that of the stages in tcp/session/session.c and of
  * udp/begin.c.
  */
-#include "service/prospect.h"
+#include "service/dry_run.h"
 
 #include "backend/source/origin.h"
 #include "rule/limits/client_connection_limit.h"
@@ -12,28 +12,28 @@
 #include "rule/sticky.h"
 #include "tcp/nat/rates.h"
 
-static const struct lb_outcome prospect_admitted = {.verdict = LB_VERDICT_ADMITTED};
+static const struct lb_outcome dry_run_admitted = {.verdict = LB_VERDICT_ADMITTED};
 
-static struct lb_outcome prospect_refused(enum lb_reason reason)
+static struct lb_outcome dry_run_refused(enum lb_reason reason)
 {
 	return (struct lb_outcome){LB_VERDICT_REFUSED, reason};
 }
 
 /* The outcome at the full <limit> of <rule>, for which <waiting> clients wait already. */
-static struct lb_outcome prospect_queue(const struct lb_rule *rule, enum lb_reason limit,
-					uint32_t waiting)
+static struct lb_outcome dry_run_queue(const struct lb_rule *rule, enum lb_reason limit,
+				       uint32_t waiting)
 {
 	uint32_t max = limit == LB_REASON_RULE_LIMIT ? lb_config_rule_queue(rule->config)->max
 						     : rule->config->queue.max;
 
 	if (waiting < max)
 		return (struct lb_outcome){LB_VERDICT_WAITS, limit};
-	return prospect_refused(max ? LB_REASON_QUEUE_FULL : limit);
+	return dry_run_refused(max ? LB_REASON_QUEUE_FULL : limit);
 }
 
 /* --- admission -------------------------------------------------------------------------------- */
 
-static bool prospect_listens(const struct lb_rule_config *config, const struct lb_addr *client)
+static bool dry_run_listens(const struct lb_rule_config *config, const struct lb_addr *client)
 {
 	for (size_t i = 0; i < config->listen_on_count; i++)
 		if (config->listen_on[i].addr.sa.sa_family == client->sa.sa_family)
@@ -41,9 +41,9 @@ static bool prospect_listens(const struct lb_rule_config *config, const struct l
 	return false;
 }
 
-static struct lb_list_match prospect_match(const struct lb_prefix *list, size_t count,
-					   const struct lb_prefixes *of_file, const char *file,
-					   const struct lb_addr *client)
+static struct lb_list_match dry_run_match(const struct lb_prefix *list, size_t count,
+					  const struct lb_prefixes *of_file, const char *file,
+					  const struct lb_addr *client)
 {
 	const struct lb_prefix *entry = lb_prefix_find(list, count, client);
 
@@ -54,36 +54,35 @@ static struct lb_list_match prospect_match(const struct lb_prefix *list, size_t 
 }
 
 /* The bans and the compiled lists decide. Only the configuration can name the entries. */
-static struct lb_outcome prospect_lists(const struct lb_rule *rule, const struct lb_addr *client,
-					struct lb_admission_prospect *p)
+static struct lb_outcome dry_run_lists(const struct lb_rule *rule, const struct lb_addr *client,
+				       struct lb_admission_dry_run *p)
 {
 	const struct lb_rule_config *c = rule->config;
 	enum lb_reason reason;
 
-	p->allowed_by = prospect_match(c->allow_list, c->allow_list_count, &c->allow_file,
-				       c->allow_list_file, client);
-	p->denied_by = prospect_match(c->deny_list, c->deny_list_count, &c->deny_file,
-				      c->deny_list_file, client);
-	return lb_rule_refuses(rule, client, &reason) ? prospect_refused(reason)
-						      : prospect_admitted;
+	p->allowed_by = dry_run_match(c->allow_list, c->allow_list_count, &c->allow_file,
+				      c->allow_list_file, client);
+	p->denied_by = dry_run_match(c->deny_list, c->deny_list_count, &c->deny_file,
+				     c->deny_list_file, client);
+	return lb_rule_refuses(rule, client, &reason) ? dry_run_refused(reason) : dry_run_admitted;
 }
 
-static struct lb_outcome prospect_client_limit(const struct lb_rule *rule,
-					       const struct lb_addr *client,
-					       struct lb_admission_prospect *p)
+static struct lb_outcome dry_run_client_limit(const struct lb_rule *rule,
+					      const struct lb_addr *client,
+					      struct lb_admission_dry_run *p)
 {
 	struct lb_client_connection_limit *limit =
 		__atomic_load_n(&rule->client_connection_limit, __ATOMIC_ACQUIRE);
 
 	if (!limit || !rule->config->client_connection_limit)
-		return prospect_admitted;
+		return dry_run_admitted;
 	p->of_client = lb_client_connection_limit_usage(limit, client);
-	return lb_limit_has_capacity(&p->of_client) ? prospect_admitted
-						    : prospect_refused(LB_REASON_CLIENT_LIMIT);
+	return lb_limit_has_capacity(&p->of_client) ? dry_run_admitted
+						    : dry_run_refused(LB_REASON_CLIENT_LIMIT);
 }
 
-static struct lb_outcome prospect_rate(const struct lb_rule *rule, const struct lb_addr *client,
-				       struct lb_admission_prospect *p)
+static struct lb_outcome dry_run_rate(const struct lb_rule *rule, const struct lb_addr *client,
+				      struct lb_admission_dry_run *p)
 {
 	struct lb_rate_limit *limit = __atomic_load_n(&rule->rate_limit, __ATOMIC_ACQUIRE);
 	struct lb_nat *nat = __atomic_load_n(&rule->nat_rates, __ATOMIC_ACQUIRE);
@@ -91,50 +90,50 @@ static struct lb_outcome prospect_rate(const struct lb_rule *rule, const struct 
 	uint64_t now_ns, until_ns;
 
 	if (!limit)
-		return prospect_admitted;
+		return dry_run_admitted;
 	if (nat)
 		in_kernel = lb_nat_rate_read(nat, rule->index, client);
 	now_ns = lb_clock_ns();
 	p->rate = lb_rate_limit_foresee(limit, client, in_kernel, now_ns, &until_ns);
 	if (p->rate == LB_RATE_LIMIT_TAKEN)
-		return prospect_admitted;
+		return dry_run_admitted;
 	p->token_in_ms = (until_ns - now_ns + 999999) / 1000000;
-	return prospect_refused(LB_REASON_RATE_LIMITED);
+	return dry_run_refused(LB_REASON_RATE_LIMITED);
 }
 
-static struct lb_outcome prospect_rule_limit(const struct lb_rule *rule,
-					     struct lb_admission_prospect *p)
+static struct lb_outcome dry_run_rule_limit(const struct lb_rule *rule,
+					    struct lb_admission_dry_run *p)
 {
 	if (!lb_config_has_rule_limit(rule->config))
-		return prospect_admitted;
+		return dry_run_admitted;
 	p->of_rule = lb_rule_limit_usage(rule->limit);
 	return lb_limit_has_capacity(&p->of_rule)
-		       ? prospect_admitted
-		       : prospect_queue(rule, LB_REASON_RULE_LIMIT, p->of_rule.waiting);
+		       ? dry_run_admitted
+		       : dry_run_queue(rule, LB_REASON_RULE_LIMIT, p->of_rule.waiting);
 }
 
-void lb_prospect_admission(const struct lb_rule *rule, const struct lb_addr *client,
-			   struct lb_admission_prospect *ret)
+void lb_dry_run_admission(const struct lb_rule *rule, const struct lb_addr *client,
+			  struct lb_admission_dry_run *ret)
 {
 	const struct lb_rule_config *config = rule->config;
 	struct lb_outcome outcome;
 
-	*ret = (struct lb_admission_prospect){
-		.listens = prospect_listens(config, client),
+	*ret = (struct lb_admission_dry_run){
+		.listens = dry_run_listens(config, client),
 		.trusted_by = lb_prefix_find(config->accept_proxy_protocol,
 					     config->accept_proxy_protocol_count, client),
 	};
-	outcome = prospect_lists(rule, client, ret);
-	outcome = lb_outcome_then(outcome, prospect_client_limit(rule, client, ret));
-	outcome = lb_outcome_then(outcome, prospect_rate(rule, client, ret));
-	ret->outcome = lb_outcome_then(outcome, prospect_rule_limit(rule, ret));
+	outcome = dry_run_lists(rule, client, ret);
+	outcome = lb_outcome_then(outcome, dry_run_client_limit(rule, client, ret));
+	outcome = lb_outcome_then(outcome, dry_run_rate(rule, client, ret));
+	ret->outcome = lb_outcome_then(outcome, dry_run_rule_limit(rule, ret));
 }
 
 /* --- backends --------------------------------------------------------------------------------- */
 
 /* Asks among the backends that are in service. */
-static struct lb_outcome prospect_select(const struct lb_rule *rule, struct lb_select_ask *ask,
-					 struct lb_select_prospect *p)
+static struct lb_outcome dry_run_select(const struct lb_rule *rule, struct lb_select_ask *ask,
+					struct lb_select_dry_run *p)
 {
 	lb_select_foresee(rule->select, *ask, false, 0, p);
 	/* TCP tries a backend that has had no way back rather than none. */
@@ -143,24 +142,24 @@ static struct lb_outcome prospect_select(const struct lb_rule *rule, struct lb_s
 		lb_select_foresee(rule->select, *ask, false, 0, p);
 	}
 	if (p->count)
-		return prospect_admitted;
+		return dry_run_admitted;
 	if (p->full)
-		return prospect_queue(rule, LB_REASON_BACKEND_LIMIT,
-				      lb_select_waiting(rule->select));
+		return dry_run_queue(rule, LB_REASON_BACKEND_LIMIT,
+				     lb_select_waiting(rule->select));
 	if (ask->origin && lb_select_serving(rule->select).tier != LB_SELECT_NO_TIER)
-		return prospect_refused(LB_REASON_NO_SOURCE);
-	return prospect_refused(LB_REASON_NO_BACKEND);
+		return dry_run_refused(LB_REASON_NO_SOURCE);
+	return dry_run_refused(LB_REASON_NO_BACKEND);
 }
 
 /* Gives a client that would be refused an ejected backend, if there is one for it. */
-static void prospect_last_resort(const struct lb_rule *rule, struct lb_select_ask ask,
-				 struct lb_backend_prospect *p)
+static void dry_run_last_resort(const struct lb_rule *rule, struct lb_select_ask ask,
+				struct lb_backend_dry_run *p)
 {
 	const struct lb_rule_config *config = rule->config;
 	bool udp = lb_config_is_udp(config);
 	bool later = p->outcome.reason == LB_REASON_BACKEND_LIMIT ||
 		     (p->outcome.reason != LB_REASON_QUEUE_FULL && !config->health_check.enabled);
-	struct lb_select_prospect ejected = {};
+	struct lb_select_dry_run ejected = {};
 
 	if (!config->passive_health.enabled || (udp && p->selected.full))
 		return;
@@ -169,11 +168,11 @@ static void prospect_last_resort(const struct lb_rule *rule, struct lb_select_as
 	     ask.ejected <= LB_SELECT_EJECTED_ANY && !ejected.count; ask.ejected++)
 		lb_select_foresee(rule->select, ask, later, ask.since_ms, &ejected);
 	if (ejected.count)
-		*p = (struct lb_backend_prospect){prospect_admitted, ejected, .ejected = true};
+		*p = (struct lb_backend_dry_run){dry_run_admitted, ejected, .ejected = true};
 }
 
-void lb_prospect_backends(const struct lb_rule *rule, const struct lb_addr *client,
-			  struct lb_backend_prospect *ret)
+void lb_dry_run_backends(const struct lb_rule *rule, const struct lb_addr *client,
+			 struct lb_backend_dry_run *ret)
 {
 	const struct lb_rule_config *config = rule->config;
 	struct lb_sticky *table = lb_rule_sticky(rule);
@@ -186,7 +185,7 @@ void lb_prospect_backends(const struct lb_rule *rule, const struct lb_addr *clie
 					     : LB_SELECT_BACKUPS_WHEN_FULL,
 	};
 
-	*ret = (struct lb_backend_prospect){prospect_refused(LB_REASON_UNKNOWN_NAME)};
+	*ret = (struct lb_backend_dry_run){dry_run_refused(LB_REASON_UNKNOWN_NAME)};
 	if (config->sni_count && !config->backends_count)
 		return;
 	if (table && lb_sticky_peek(table, client, lb_clock_ms(), &sticky))
@@ -195,12 +194,12 @@ void lb_prospect_backends(const struct lb_rule *rule, const struct lb_addr *clie
 		origin = lb_origin_of(client, lb_clock_ns());
 		ask.origin = &origin;
 	}
-	ret->outcome = prospect_select(rule, &ask, &ret->selected);
+	ret->outcome = dry_run_select(rule, &ask, &ret->selected);
 	if (ret->outcome.verdict == LB_VERDICT_REFUSED)
-		prospect_last_resort(rule, ask, ret);
+		dry_run_last_resort(rule, ask, ret);
 }
 
-void lb_backend_prospect_fini(struct lb_backend_prospect *p)
+void lb_backend_dry_run_fini(struct lb_backend_dry_run *p)
 {
-	lb_select_prospect_fini(&p->selected);
+	lb_select_dry_run_fini(&p->selected);
 }
