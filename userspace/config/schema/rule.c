@@ -350,7 +350,8 @@ static const struct lb_schema_key tls_keys[] = {
 	 RARE, .help = "Newest TLS version that clients may use."},
 	{"ciphers", STRING(lb_tls_config, policy.ciphers), RANGE(1, 4096),
 	 .otherwise = "Mozilla's intermediate list without DHE",
-	 .help = "Allowed ciphers as an OpenSSL cipher list. Names that begin with `TLS_` select "
+	 .help = "Allowed ciphers as an OpenSSL cipher list. It may have standard (IANA) names, "
+		 "and "
 		 "ciphers of TLS 1.3. `system` means those of OpenSSL and its `openssl.cnf`."},
 	{"prefer_client_ciphers", BOOL(lb_tls_config, prefer_client_ciphers), .def = "false", RARE,
 	 .help = "Select the cipher by the client's order, not by that of `ciphers`."},
