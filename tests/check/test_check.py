@@ -91,7 +91,7 @@ def test_functions_under_scripts_need_types_and_those_of_tests_do_not(check):
         "scripts/half.py:1: mypy: Function is missing a type annotation  [no-untyped-def]"])
 
 
-def test_ci_checks_the_changes_since_the_release_and_the_newest_first(check, tmp_path):
+def test_ci_checks_all_changes_since_the_release(check, tmp_path):
     def commit(day, files):
         for name, text in files.items():
             (tmp_path / name).parent.mkdir(exist_ok=True)
@@ -111,5 +111,5 @@ def test_ci_checks_the_changes_since_the_release_and_the_newest_first(check, tmp
     commit(2, {"large.c": fault + "\n" * 9, "a.h": "\n"})
     commit(3, {"new.c": fault})
     assert reported(release, 9) == {"new", "large", "reader"}
-    assert reported(release, 1) == {"new"}
+    assert reported(release, 1) == {"new", "large"}
     assert reported("1111111", 9) == {"new", "large", "reader", "old"}
