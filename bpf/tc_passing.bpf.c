@@ -26,7 +26,7 @@ static __always_inline int passing_on_probe(struct __sk_buff *skb, struct lb_pas
 		return TC_ACT_UNSPEC;
 	from = lb_mac_word_of(probe.from);
 	slot = passing_slot_of(from);
-	if (slot >= LB_PASSING_PEERS)
+	if (slot >= LB_PASSING_PEERS || probe.version != LB_PASSING_FRAMES)
 		return TC_ACT_UNSPEC;
 	if (probe.kind == pong && probe.asker == self) {
 		n->answers[slot] = from;

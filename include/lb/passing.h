@@ -31,6 +31,15 @@
 #include <lb/bucket.h>
 #include <lb/passing_key.h>
 
+/* The layout and meaning of all pinned maps. Version 0 includes daemons that had padding there. */
+#define LB_PASSING_ABI 0u
+/*
+ * The version of the frames between nodes: probes, and the hop limit of passed packets. Only probes
+ * carry it, which suffices by L2. Some programs of version 0 do not read it, and return any probe.
+ * So a later version must answer with another kind than LB_PASSING_PONG.
+ */
+#define LB_PASSING_FRAMES 0u
+
 #define LB_PASSING_PEERS      32u /* each has a *slot*: its bit in all sets of peers */
 #define LB_PASSING_NETWORKS   16u
 #define LB_PASSING_IFACES     256u /* those of networks, their VRRP interfaces, and stubs */
@@ -80,7 +89,8 @@ struct lb_passing_probe {
 	__be16 kind; /* LB_PASSING_PING or LB_PASSING_PONG */
 	/* lb_passing_state.boot of both programs. A host may have those of several instances. */
 	__be64 target, asker;
-	__u8 pad[32]; /* a card may not send a shorter frame */
+	__u8 version; /* LB_PASSING_FRAMES */
+	__u8 pad[31]; /* a card may not send a shorter frame */
 };
 
 /* --- the state -------------------------------------------------------------------------------- */
@@ -118,7 +128,8 @@ struct lb_passing_state {
 	__u16 source_port_min; /* backends' packets to lower ports are not reset; 0: none is */
 	__u8 ready;            /* the daemon has found its peers */
 	__u8 closing;          /* the program is about to be removed, and answers no probe */
-	__u32 pad[5];
+	__u32 abi;             /* LB_PASSING_ABI */
+	__u32 pad[4];
 	struct lb_bucket questions, resets;
 	struct lb_passing_network networks[LB_PASSING_NETWORKS];
 };
@@ -197,6 +208,7 @@ _Static_assert(LB_PASSING_COUNT + 1 == LB_PASSING_PEERS, "the hop limit counts a
 _Static_assert(sizeof(struct lb_passing_probe) == 64, "no holes");
 _Static_assert(sizeof(struct lb_passing_network) == 544, "no holes");
 _Static_assert(sizeof(struct lb_passing_state) == 192 + 16 * 544, "no holes");
+_Static_assert(__builtin_offsetof(struct lb_passing_state, abi) == 44, "all versions read it");
 _Static_assert(sizeof(struct lb_passing_note) == 1392, "no holes");
 _Static_assert(sizeof(struct lb_passing_port) == 4 + LB_PASSING_PORT_BITS / 8, "no holes");
 

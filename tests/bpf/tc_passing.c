@@ -777,6 +777,13 @@ static void only_a_known_peer_gets_its_probe_back(void **state)
 	f = probe(1, 0, LB_PASSING_PING, 1, 0);
 	f.n = 20;
 	assert_untouched(f);
+	/* These two are of a later version. */
+	f = probe(1, 0, LB_PASSING_PING, 1, 0);
+	f.b[offsetof(struct lb_passing_probe, version)]++;
+	assert_untouched(f);
+	f = probe(1, 0, LB_PASSING_PONG, 0, 1);
+	f.b[offsetof(struct lb_passing_probe, version)]++;
+	assert_untouched(f);
 	nodes[0].state->closing = 1;
 	f = probe(1, 0, LB_PASSING_PING, 1, 0);
 	assert_int_equal(run(0, &f), TC_ACT_SHOT);

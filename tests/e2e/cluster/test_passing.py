@@ -15,12 +15,13 @@ import pytest
 from lbtest import xdp
 from lbtest.daemon import NO_LEASE, Daemon
 from lbtest.grafting import segment
-from lbtest.process import PATIENCE, wait_until
+from lbtest.process import PATIENCE, run, wait_until
 from lbtest.scene import as_service
 from lbtest.site import BACK, CLIENT_ADDR, FRONT, KINDS, SHARED, Host, Site, port_of
 from lbtest.versions import releases
 
 ACK = 0x10
+ABI_OFFSET = 44  # in struct lb_passing_state
 RATE = 100_000  # questions in a second, and at once
 VRRP_MAC = "00:00:5e:00:01:33"
 UDP_TABLE = "the table of UDP flows in the kernel"
@@ -426,7 +427,7 @@ def test_a_reload_changes_addresses_and_ports_and_the_log_names_wrong_set_ups(tm
 
 
 @pytest.mark.long
-@releases("udp")
+@releases("udp", without="passing")
 def test_an_older_version_is_never_asked(tmp_path, release):
     site = Site(tmp_path, kinds=("relay",), heirs=False)
     one, two, three = site.nodes
@@ -455,6 +456,20 @@ def test_a_daemon_that_cannot_pass_packets_does_not_start(net, tmp_path, protoco
     assert d.process.wait(30) == 3
     d.forget()
     assert d.count_log(f"cluster.addresses needs {lack}"), d.log
+
+
+def test_pins_of_a_later_version_are_not_adopted_but_can_be_unloaded(net, daemon):
+    d = daemon({**alone("tcp"), "acceleration": "relay"}).start()
+    d.crash()
+    state = ("pinned", d.pin_dir / "lb_pass_state", "key", 0, 0, 0, 0)
+    value = json.loads(run("bpftool", "-j", "map", "lookup", *state).stdout)["value"]
+    value[ABI_OFFSET] = 77
+    run("bpftool", "map", "update", *state, "value", *value)
+    assert d.spawn().process.wait(30) == 3
+    d.forget()
+    assert d.count_log("lb_pass_state is of another version: --unload"), d.log
+    assert d.unload() == 0
+    d.check_gone()
 
 
 def test_a_reload_adds_no_udp_rule_whose_datagrams_cannot_be_passed(net, tmp_path):

@@ -437,6 +437,7 @@ static void peers_send_probe(const struct lb_peers *p, const struct lb_passing_p
 		.kind = htons(LB_PASSING_PING),
 		.target = htobe64(peer->hello.boot),
 		.asker = htobe64(p->own.boot),
+		.version = LB_PASSING_FRAMES,
 	};
 
 	memcpy(probe.to, &to, sizeof(probe.to));
@@ -515,6 +516,7 @@ bool lb_peers_prepare(struct lb_peers *p, const uint64_t random[2], uint64_t now
 		.until_ns = now_ns + LB_PEERS_UNATTENDED_MS * 1000000ull,
 		.seed = random[0],
 		.boot = random[1],
+		.abi = LB_PASSING_ABI,
 		.questions = rate,
 		.resets = rate,
 	};

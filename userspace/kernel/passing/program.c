@@ -68,6 +68,22 @@ static int passing_get_pin(int dir_fd, const char *name)
 		       : lb_pin_get(dir_fd, name);
 }
 
+/* Whether <fd> is the map lb_pass_state of this version. */
+static bool passing_has_our_abi(int fd)
+{
+	const struct bpf_map_info info = lb_map_info(fd);
+	struct lb_passing_state state;
+
+	return info.type == BPF_MAP_TYPE_ARRAY && info.value_size == sizeof(state) &&
+	       !bpf_map_lookup_elem(fd, &(uint32_t){0}, &state) && state.abi == LB_PASSING_ABI;
+}
+
+static int passing_refuse_pin(const char *name, char *detail, size_t size)
+{
+	(void)snprintf(detail, size, "the pin %s is of another version: --unload removes it", name);
+	return -ESTALE;
+}
+
 /* Returns the bits of the filter <fd>, or 0 if it is none. */
 static uint32_t passing_bits_of(int fd)
 {
@@ -112,10 +128,7 @@ static int passing_load_with(struct lb_object *o, int dir_fd, struct lb_object_m
 		if (!err && dir_fd >= 0)
 			(void)lb_pin_put(dir_fd, maps[i].name, lb_object_fd(o, maps[i].name));
 	}
-	if (err == -ESTALE)
-		(void)snprintf(detail, size,
-			       "the pin %s is of another version: --unload removes it", o->stale);
-	return err;
+	return err == -ESTALE ? passing_refuse_pin(o->stale, detail, size) : err;
 }
 
 static int passing_load(struct lb_passing_program *p, const struct lb_passing_program_opts *opts,
@@ -127,9 +140,12 @@ static int passing_load(struct lb_passing_program *p, const struct lb_passing_pr
 		[PIN_HOLDS] = {.memory = &p->memory.holds},
 	};
 	LB_AUTO_CLOSE int dir_fd = passing_open_pins(p->name, true);
+	LB_AUTO_CLOSE int state_fd = passing_get_pin(dir_fd, passing_pins[PIN_STATE].name);
 	size_t pins;
 	int err;
 
+	if (state_fd >= 0 && !passing_has_our_abi(state_fd))
+		return passing_refuse_pin(passing_pins[PIN_STATE].name, detail, size);
 	for (pins = 0; pins < PIN_FILTER; pins++)
 		maps[pins].name = passing_pins[pins].name;
 	(void)LB_OBJECT_OPEN(&p->object, tc_passing);
@@ -333,8 +349,7 @@ int lb_passing_program_unload(const char *instance, bool tell)
 		return err;
 	lb_libbpf_log_start();
 	fd = passing_open_state(name);
-	if (lb_map_info(fd).value_size == sizeof(*state) &&
-	    !lb_mappings_add(&mappings, fd, sizeof(*state), &state)) {
+	if (passing_has_our_abi(fd) && !lb_mappings_add(&mappings, fd, sizeof(*state), &state)) {
 		__atomic_store_n(&state->closing, 1, __ATOMIC_RELAXED);
 		passing_wait_for_peers(state, lb_clock_ms());
 	}
