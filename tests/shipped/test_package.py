@@ -13,7 +13,8 @@ from clients import HELD, IN_KERNEL, PINNED, PLAIN, RULES, close, hold, rules
 from lbtest import dns
 from lbtest.process import BUILD, ROOT, run
 
-RELEASED = re.findall(r"^[0-9a-f]+", (ROOT / "tests/releases.txt").read_text(), re.M)[-1]
+LATEST = re.findall(r"^[0-9a-f]+", (ROOT / "tests/releases.txt").read_text(), re.M)[-1]
+RELEASED = ("3ffbbdd0", LATEST)  # the first one knows no stand-in
 CONFIG, ACCESS_LOG = "/etc/layer4-lb/lb.yaml", "/var/log/layer4-lb/access.log"
 RESERVED = "cat /proc/sys/net/ipv4/ip_local_reserved_ports"
 FILES = "find /etc /usr; find /run /var/log /sys/fs/bpf -maxdepth 1 -name 'layer4*'"
@@ -29,8 +30,9 @@ def packages(tmp_path_factory):
     else:
         run(ROOT / "scripts/packaging/deb", "--built", "--out", folder, seconds=180)
         next(folder.glob("layer4-lb_*.deb")).rename(folder / "new.deb")
-    run(ROOT / "scripts/testing/pack-release", RELEASED, BUILD, folder / "released.deb",
-        seconds=180)
+    for release in RELEASED:
+        run(ROOT / "scripts/testing/pack-release", release, BUILD, folder / f"{release}.deb",
+            seconds=180)
     return list(folder.glob("*.deb"))
 
 
@@ -151,11 +153,12 @@ def test_flows_outlive_a_package_upgrade_and_the_next_stop_drains(host, event):
     assert_stop_drains(host)
 
 
-def test_flows_outlive_an_upgrade_from_the_last_release_and_the_next_restart(host, event):
-    serve(host, "released")
-    with event(host, "Debian 12: upgrade from the last release"):
+@pytest.mark.parametrize("release", RELEASED)
+def test_flows_outlive_an_upgrade_from_a_release_and_the_next_restart(host, event, release):
+    serve(host, release)
+    with event(host, f"Debian 12: upgrade from {release}"):
         upgrade(host)
-    with event(host, "Debian 12: restart after a release upgrade"):
+    with event(host, f"Debian 12: restart after leaving {release}"):
         replace(host, "systemctl restart layer4-lb")
 
 
@@ -193,11 +196,12 @@ def test_flows_outlive_a_restart_that_moves_the_metrics_to_all_addresses(host, e
     host.wait("ss -Hltn | grep -F 0.0.0.0:9091")
 
 
-@both_releases
-def test_flows_outlive_a_restart_of_the_last_release_with_new_files(host, event):
-    serve(host, "released")
+@pytest.mark.parametrize("host, release", [(12, RELEASED[0]), (13, RELEASED[0]), (13, LATEST)],
+                         indirect=["host"])
+def test_flows_outlive_a_restart_of_a_release_with_new_files(host, event, release):
+    serve(host, release)
     host.sh("dpkg --unpack /mnt/new.deb; systemctl daemon-reload")
-    with event(host, f"Debian {host.release}: restart from the last release"):
+    with event(host, f"Debian {host.release}: restart from {release}"):
         replace(host, "systemctl restart layer4-lb")
 
 
