@@ -9,7 +9,7 @@ import json
 import pytest
 
 from lbtest import dns, named, takeover
-from lbtest.daemon import rule, without_leases
+from lbtest.daemon import PROGRAM, rule, without_leases
 from lbtest.named import served_by
 from lbtest.process import wait_until
 from lbtest.versions import releases, with_version
@@ -93,7 +93,7 @@ def test_an_upgrade_needs_no_state_file(net, daemon, servers):
         assert d.lbctl("changes").stdout == NOTHING
 
 
-@releases()
+@releases(without="changes")
 def test_changes_made_under_a_release_are_saved_after_the_upgrade(net, daemon, servers, release):
     blue, green, *_ = servers
     plain = {"acceleration": "relay", "rules": [rule("web", AT, [blue.addr, green.addr])]}
@@ -108,6 +108,25 @@ def test_changes_made_under_a_release_are_saved_after_the_upgrade(net, daemon, s
         new.command.remove("--takeover")
         new.start()
         assert served_by(net, LISTEN) == {"green": 12}
+
+
+@releases("changes")
+@pytest.mark.parametrize("first_old", [True, False], ids=["old first", "new first"])
+@pytest.mark.parametrize("way", ["state file", "takeover"])
+@pytest.mark.whole
+def test_changes_go_from_one_version_to_the_other(net, daemon, servers, release, first_old, way):
+    first, second = (release, PROGRAM) if first_old else (PROGRAM, release)
+    admin = {"state_file": "off"} if way == "takeover" else {}
+    d = with_version(daemon(config(in_file(servers), admin=admin)), first).start()
+    change_everything(d, servers)
+    if way == "state file":
+        d.crash()
+    with with_version(takeover.successor(d) if way == "takeover" else d, second) as new:
+        if way == "takeover":
+            takeover.wait_ended(d)
+        assert_all_changed(net, new)
+        assert "5 changes undone, 1 ban " in new.lbctl("revert").stdout
+        assert set(served_by(net, LISTEN)) == {"blue", "red", "grey"}
 
 
 def test_changes_shows_the_difference_and_revert_ends_it(net, daemon, servers):
@@ -151,7 +170,7 @@ def test_a_reload_says_that_a_new_address_ends_a_drain(daemon, servers):
         assert "what lbctl has set for backend blue ends" in d.ctl("reload")["changes"]
 
 
-@releases()
+@releases(without="changes")
 def test_the_file_is_out_of_date_after_a_release_has_served(net, daemon, servers, release):
     blue, green, *_ = servers
     with daemon({"acceleration": "relay", "rules": [rule("web", AT, [blue.addr])]}) as d:

@@ -225,7 +225,7 @@ def test_an_heir_with_other_rules_continues_what_it_can(tmp_path):
                     if line["client"] == f.client and line["rule"] != "nat6"] == [two]
 
 
-@releases()
+@releases(without="copies")
 def test_an_older_version_is_no_heir(tmp_path, release):
     site = Site(tmp_path, kinds=("nat",))
     one, two, three = site.nodes

@@ -372,7 +372,7 @@ def test_two_nodes_that_each_see_one_direction_blame_nothing(ready_to_test, tmp_
 
 
 @pytest.mark.long
-@releases("nat_header")
+@releases("nat_header", without="copies")
 def test_a_release_goes_on_with_entries_that_are_still_stale(ready_to_test, tmp_path, release):
     with Lab(tmp_path, {name: PATHS[name] for name in ("nat4", "graft6")}) as lab:
         pairs = streaming(lab)

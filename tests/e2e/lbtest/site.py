@@ -153,7 +153,7 @@ class Node(Host):
         sysctls   {key below `net`: value}
         on_lo     its shared addresses
         clock     seconds by which its monotonic clocks are ahead, in a time namespace
-        release   the daemon of an older version; see use_release()
+        release   the daemon of an older version; use_release() is for those without passing
     """
 
     def __init__(self, site, number):
@@ -242,8 +242,10 @@ class Node(Host):
         return self.daemon in Daemon.live
 
     def wait_ready(self, seconds=30):
-        """Waits until `lbctl ready` succeeds. Older versions may not have that command."""
-        wait_until(lambda: self.release or not self.daemon.lbctl("ready").returncode, seconds,
+        """Waits until `lbctl ready` succeeds. Versions without passing may lack that command."""
+        if self.release and "addresses" not in self.config["cluster"]:
+            return
+        wait_until(lambda: not self.daemon.lbctl("ready").returncode, seconds,
                    lambda: f"{self} is ready: {self.daemon.lbctl('ready')}", every=0.1)
 
     def add_source(self, home):

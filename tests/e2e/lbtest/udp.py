@@ -24,6 +24,7 @@ from . import reloading, takeover
 from .grafting import endpoint, offloads
 from .net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from .process import PATIENCE, run, thread_states, wait_until
+from .versions import with_version
 
 RELAY, GRAFT, NAT = "relay", "graft", "nat"
 PATHS = [RELAY, GRAFT]
@@ -249,9 +250,11 @@ class Site:
     def reload(self, *rules, **top):
         reloading.reload(self.daemon, self.config(*rules, **top))
 
-    def upgrade(self):
+    def upgrade(self, program=None):
         """Lets a new process take over, and waits for the end of the old one."""
         old, new = self.daemon, takeover.successor(self.daemon)
+        if program:
+            with_version(new, program)
         self.at_end(new.kill)
         self.daemon = new.start()
         takeover.wait_ended(old)

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from lbtest import takeover
-from lbtest.daemon import NO_LEASE, rule
+from lbtest.daemon import NO_LEASE, PROGRAM, rule
 from lbtest.grafting import endpoint
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
@@ -17,6 +17,7 @@ from lbtest.shipped import NO_RIGHTS
 from lbtest.udp import (BACK, FAMILY, GRAFT, LISTEN, RELAY, STAYS, WAIT, Client, Server, echo,
                         open_socket, silent)
 from lbtest.udp_upgrade import Talk, upgrade
+from lbtest.versions import releases, with_version
 
 # The ports that tests name are neither local ports of the daemon nor ephemeral ones.
 FIRST, INSIDE, LAST = 10000, 31000, 62000
@@ -260,6 +261,28 @@ def test_a_call_outlives_a_crash(udp):
     client.ask()
     d.start()
     assert client.ask(bytes(4000)).peer == peer
+
+
+@releases("ranges")
+@pytest.mark.parametrize("udp_path", [GRAFT])
+def test_calls_go_to_a_release_and_back_by_upgrades_and_crashes(udp, release):
+    def restart(program):
+        udp.daemon.crash()
+        udp.daemon.command = [word for word in udp.daemon.command if word != "--takeover"]
+        with_version(udp.daemon, program).start()
+    udp.serve()
+    web = listener(udp, BACKEND, BACKEND_ADDR[4], BACK)
+    udp.start(udp.rule(listen=ports()), tcp_rule(udp, ports()))
+    calls = {}
+    for replace in udp.upgrade, restart:
+        for program in release, PROGRAM:
+            client = caller(udp, INSIDE + len(calls))
+            calls[client] = client.ask().peer
+            udp.check_path(client)
+            replace(program)
+            for size in 100, 4000:  # fragments go through the daemon
+                assert {c: c.ask(bytes(size)).peer for c in calls} == calls
+            check_reaches(udp, INSIDE, web)
 
 
 @pytest.mark.parametrize("left", [ports(last=INSIDE - 1), f":{LISTEN}"], ids=["shrunk", "moved"])

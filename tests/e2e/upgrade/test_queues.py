@@ -329,7 +329,21 @@ def test_clients_wait_on_after_a_failed_takeover(daemon, successor, backend, cli
     d.stop()
 
 
-@releases()
+@releases("queues")
+def test_clients_wait_on_through_a_release_and_back(daemon, successor, backend, clients, release):
+    d = daemon(config(limited("backend"))).start()
+    served = clients.served(2)
+    waiting = clients.waiting(d, 3)
+    for program in release, PROGRAM:
+        old, d = d, with_version(successor(d), program).start()
+        wait_ended(old)
+        assert (backend.most, queued(d)) == (2, 3)
+    serve_in_order(served, waiting)
+    assert [f["reason"] for f in d.wait_flows(5)] == ["done"] * 5
+    d.stop()
+
+
+@releases(without="queues")
 @pytest.mark.parametrize("first_old", [True, False], ids=["old first", "new first"])
 @pytest.mark.usefixtures("backend")
 def test_with_an_older_version_all_are_served(daemon, successor, clients, release, first_old):
