@@ -30,12 +30,12 @@ __attribute__((constructor)) static void open_clock(void)
 	minutes = hours + 1;
 }
 
-int clock_gettime(clockid_t id, struct timespec *ret)
+int clock_gettime(clockid_t id, struct timespec *tp)
 {
-	int r = (int)syscall(SYS_clock_gettime, id, ret);
+	int r = (int)syscall(SYS_clock_gettime, id, tp);
 
 	if (!r && id == CLOCK_MONOTONIC && hours)
-		ret->tv_sec += *hours * HOUR_S;
+		tp->tv_sec += *hours * HOUR_S;
 	return r;
 }
 

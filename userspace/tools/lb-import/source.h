@@ -15,7 +15,7 @@ struct lb_source {
 	struct lb_job *job;
 	const char *path;
 	const char *text; /* without byte order mark, carriage returns and control characters */
-	/* The same as HAProxy reads its configuration and patterns: each line up to its first CR. */
+	/* Each line up to its first CR, as HAProxy reads its configuration and patterns. */
 	const char *text_before_cr;
 	const struct lb_source *includer;
 	unsigned int depth;

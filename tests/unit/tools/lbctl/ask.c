@@ -60,8 +60,8 @@ static void a_request_is_never_longer_than_a_line(void **state)
 
 static void no_word_becomes_two_words_or_two_requests(void **state)
 {
-	for (char c = 1; c <= ' '; c++) {
-		const char word[] = {'a', c, 'b', '\0'};
+	for (int c = 1; c <= ' '; c++) {
+		const char word[] = {'a', (char)c, 'b', '\0'};
 		struct lb_ask asks[3] = {0};
 
 		lb_ask_add(&asks[0], word);
