@@ -110,9 +110,11 @@ bool lb_fd_budget_allows_pipe(const struct lb_fd_budget *b)
 
 bool lb_fd_budget_allows_port(const struct lb_fd_budget *b, bool needs)
 {
-	uint64_t quarter = budget_read(&b->max) / 4;
+	uint64_t quarter = budget_read(&b->max) / 4, ports = budget_read(&b->ports);
 
-	return budget_free(b) && budget_read(&b->ports) / 2 < (needs ? 3 * quarter : quarter);
+	if (needs && !lb_fd_budget_wants_ports(b))
+		ports = budget_minus(ports, budget_read(&b->idle));
+	return budget_free(b) && ports / 2 < (needs ? 3 * quarter : quarter);
 }
 
 bool lb_fd_budget_wants_ports(const struct lb_fd_budget *b)

@@ -20,6 +20,7 @@ struct lb_fd_budget {
 	uint64_t ports;    /* sockets of UDP's local ports; two of them count as a pair */
 	uint64_t coming;   /* sessions that the previous daemon may still hand over */
 	uint64_t max;      /* limit for the sum of these four */
+	uint64_t idle;     /* the part of <ports> that has no flow, and closes on demand */
 	uint64_t kept;     /* the last part of <max>, kept for rules with few sessions */
 	uint64_t few;      /* a rule with less sessions in a worker has few */
 	uint64_t slack;    /* sessions that are handed over may exceed <max> by this number */
@@ -49,7 +50,8 @@ bool lb_fd_budget_allows_client(const struct lb_fd_budget *b, uint64_t sessions)
 bool lb_fd_budget_allows_pipe(const struct lb_fd_budget *b);
 /*
  * Whether UDP may open the socket of another port. It leaves a quarter of the budget to TCP if a
- * flow <needs> the port, and otherwise three quarters.
+ * flow <needs> the port, and otherwise three quarters. Idle sockets keep no flow from its port,
+ * unless the budget is nearly used up.
  */
 bool lb_fd_budget_allows_port(const struct lb_fd_budget *b, bool needs);
 /* Whether the budget is nearly used up, and UDP has more than a quarter of it. */

@@ -287,7 +287,7 @@ static void adopt_entry(struct adopt *a, uint32_t entry)
 		return;
 	}
 	e = lb_udp_entry_init(adopt_keeper_of(a->udp, f), entry);
-	e->port = lb_udp_ports_adopt(e->udp->ports, ntohs(lb_udp_socket_key(f).own_port));
+	e->port = lb_udp_ports_adopt(e->udp->ports, lb_udp_socket_key(f), f->from_client);
 	if (f->from_client)
 		lb_udp_client_port_adopt(e);
 	if (lb_udp_stage_of(lb_udp_state(f)) == LB_UDP_RESTING)

@@ -213,7 +213,7 @@ static bool begin_draw_client_port(struct begin *b)
 	if (!lb_udp_client_port_take(b->entry, b->client->key.peer_port))
 		return true;
 	lb_udp_ports_leave(&b->entry->port, &lb_udp_flow_of(b->entry)->side[LB_LEG_BACKEND].key,
-			   false);
+			   true);
 	return begin_refuse(b, LB_REASON_NO_SOURCE);
 }
 

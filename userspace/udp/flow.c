@@ -128,8 +128,7 @@ void lb_udp_entry_give_back(struct lb_udp_entry *e)
 	lb_udp_client_port_return(e);
 	lb_udp_range_note_end(e->udp, &at_socket);
 	lb_udp_table_unlink(&e->udp->opts.table, LB_LEG_BACKEND, lb_udp_number(e));
-	lb_udp_ports_leave(&e->port, &f->side[LB_LEG_BACKEND].key,
-			   lb_udp_stage_of(lb_udp_state(f)) == LB_UDP_RESTING);
+	lb_udp_ports_leave(&e->port, &f->side[LB_LEG_BACKEND].key, f->from_client);
 	lb_udp_clear(f);
 	lb_udp_entry_set_free(e);
 }

@@ -5,7 +5,6 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
-#include <string.h>
 #include <sys/param.h>
 #include <sys/random.h>
 #include <unistd.h>
@@ -15,19 +14,23 @@
 #include "base/gcd.h"
 #include "host/listening.h"
 #include "udp/copy/reserved.h"
+#include "udp/port_history.h"
 
 /* With this many sockets, a flow first tries their ports. Each costs the kernel about 3 KB. */
 #define OPEN_ENOUGH 4096u
-/* When flows begin faster than sockets are closed, these stay so long: the load may return. */
+/* A socket for each new flow costs little up to this rate. */
+#define OPENS_PER_MS 1u
+/* After a lasting higher rate, sockets without flows stay so long: the load may return. */
 #define KEEP_MS 30000u
-/* A draw compares so many free ports. More would make reuse later, but easier to predict. */
-#define CANDIDATES 16u
-/* Most ports that it looks at to find them. */
+/*
+ * A draw takes any port from the oldest of so many parts of the free ports. More would make reuse
+ * later, but easier to predict.
+ */
+#define PARTS 16u
+/* Most ports that it looks at to find one. Then it takes the oldest of those. */
 #define LOOKS_MAX 512u
 /* So many draws may end at a port that cannot be had. Then the flow takes any. */
 #define DRAWS 8u
-/* The pairs of addresses are hashed to so many histories. */
-#define HISTORIES 128u
 /* After a search in vain, flows between the same addresses are refused for this time. */
 #define EXHAUSTED_MS    20u
 #define EXHAUSTED_SLOTS 256u
@@ -38,18 +41,8 @@
 /* So often the sockets without flows are closed, and so many at a time. */
 #define TRIM_MS  250u
 #define TRIM_MAX 256u
-
-/*
- * The order in which flows between two addresses have left their ports. It only advises, because
- * other addresses may share it: the table says which ports are free.
- */
-struct ports_history {
-	uint32_t now; /* rises by STAMP_STEP with each port that is left */
-	uint32_t
-		stamps[UINT16_MAX + 1]; /* by port: <now> when it was left, or 0; and STAMP_TAKEN */
-};
-#define STAMP_TAKEN 1u
-#define STAMP_STEP  2u
+/* The pause before the next ones, if there are more. */
+#define TRIM_NEXT_MS 10u
 
 /* Two addresses whose last draw has found no port. */
 struct ports_exhausted {
@@ -66,15 +59,14 @@ struct ports_pool {
 	bool held;    /* no socket is closed */
 	bool offered; /* see lb_udp_ports_offer() */
 	uint64_t keep_until_ms;
-	uint64_t counts_until_ms;
-	uint32_t drawn, trimmed; /* in the TRIM_MS that end then */
+	uint64_t excess, drawn_ms; /* draws beyond OPENS_PER_MS, and the time of the last */
 	uint32_t randoms_left;
 	uint32_t randoms[256];
 	struct ports_exhausted exhausted[EXHAUSTED_SLOTS];
 	uint32_t open_count;
 	uint16_t open[UINT16_MAX + 1];                /* the ports that have a socket */
 	struct lb_udp_port by_number[UINT16_MAX + 1]; /* <ports> is NULL without a socket */
-	struct ports_history histories[HISTORIES];    /* only the pages that are used take memory */
+	struct lb_udp_port_histories *histories;
 };
 
 struct lb_udp_ports {
@@ -84,6 +76,11 @@ struct lb_udp_ports {
 	struct lb_list sockets; /* struct lb_udp_port */
 	struct lb_timer trim;
 };
+
+static uint32_t ports_in_range(const struct ports_pool *pool)
+{
+	return pool->opts.max - pool->opts.min + 1u;
+}
 
 static uint32_t ports_random_below(struct lb_udp_ports *p, uint32_t bound)
 {
@@ -147,6 +144,7 @@ static int ports_add(struct lb_udp_ports *p, struct lb_udp_port_fd socket)
 	port->open_at = (uint16_t)p->pool->open_count;
 	p->pool->open[p->pool->open_count++] = socket.number;
 	__atomic_fetch_add(&p->pool->opts.fds->ports, 1, __ATOMIC_RELAXED);
+	__atomic_fetch_add(&p->pool->opts.fds->idle, !port->flows, __ATOMIC_RELAXED);
 	if (!p->trim.armed)
 		lb_timer_start(p->loop, &p->trim, TRIM_MS);
 	return 0;
@@ -209,6 +207,15 @@ static void ports_close(struct lb_udp_ports *p, struct lb_udp_port *port)
 	pool->open[port->open_at] = last;
 	pool->by_number[last].open_at = port->open_at;
 	__atomic_fetch_sub(&pool->opts.fds->ports, 1, __ATOMIC_RELAXED);
+	__atomic_fetch_sub(&pool->opts.fds->idle, !port->flows, __ATOMIC_RELAXED);
+}
+
+static struct lb_udp_port *ports_enter(struct lb_udp_port *port, struct lb_udp_port_history *h)
+{
+	if (!port->flows++)
+		__atomic_fetch_sub(&port->ports->pool->opts.fds->idle, 1, __ATOMIC_RELAXED);
+	lb_udp_port_history_take(h, port->number);
+	return port;
 }
 
 bool lb_udp_ports_may_close(struct lb_udp_ports *p)
@@ -241,29 +248,25 @@ void lb_udp_ports_trim_soon(struct lb_udp_ports *p)
 	lb_timer_start(p->loop, &p->trim, 0);
 }
 
+static bool ports_keeps_sockets(const struct lb_udp_ports *p)
+{
+	return lb_loop_now_ms(p->loop) < p->pool->keep_until_ms;
+}
+
+/* Beyond UDP's own share, idle sockets get only descriptors that TCP could spare for a pipe. */
+static bool ports_has_spare_descriptors(const struct ports_pool *pool)
+{
+	return lb_fd_budget_allows_port(pool->opts.fds, false) ||
+	       lb_fd_budget_allows_pipe(pool->opts.fds);
+}
+
 static bool ports_may_trim(const struct lb_udp_ports *p, const struct lb_udp_port *port)
 {
 	if (lb_loop_now_ms(p->loop) < port->range_until_ms && !ports_is_wanted(port))
 		return false;
 	return ports_is_unused(p, port) &&
-	       (lb_loop_now_ms(p->loop) >= p->pool->keep_until_ms ||
-		!lb_fd_budget_allows_port(p->pool->opts.fds, false) || ports_is_wanted(port));
-}
-
-static void ports_follow_time(struct ports_pool *pool, uint64_t now_ms)
-{
-	if (now_ms < pool->counts_until_ms)
-		return;
-	pool->counts_until_ms = now_ms + TRIM_MS;
-	pool->drawn = pool->trimmed = 0;
-}
-
-/* All shards together close TRIM_MAX sockets that nobody needs, because the load may return. */
-static bool ports_is_due(const struct lb_udp_ports *p, const struct lb_udp_port *port)
-{
-	ports_follow_time(p->pool, lb_loop_now_ms(p->loop));
-	return p->pool->trimmed++ < TRIM_MAX || ports_is_wanted(port) ||
-	       lb_fd_budget_wants_ports(p->pool->opts.fds);
+	       (!ports_keeps_sockets(p) || !ports_has_spare_descriptors(p->pool) ||
+		ports_is_wanted(port));
 }
 
 static void ports_on_trim(struct lb_timer *t)
@@ -276,13 +279,13 @@ static void ports_on_trim(struct lb_timer *t)
 		LB_UDP_LOCKED(&p->pool->lock);
 
 		node = node->next;
-		if (!ports_may_trim(p, port) || !ports_is_due(p, port))
+		if (!ports_may_trim(p, port))
 			continue;
 		ports_close(p, port);
 		closed++;
 	}
 	if (!lb_list_empty(&p->sockets))
-		lb_timer_start(p->loop, t, TRIM_MS);
+		lb_timer_start(p->loop, t, closed < TRIM_MAX ? TRIM_MS : TRIM_NEXT_MS);
 }
 
 /*
@@ -293,8 +296,7 @@ static void ports_grow_descriptors(const struct lb_udp_ports *p)
 {
 	LB_AUTO_CLOSE int any = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
 	uint64_t budget = 2 * __atomic_load_n(&p->pool->opts.fds->max, __ATOMIC_RELAXED);
-	int last = fcntl(any, F_DUPFD_CLOEXEC,
-			 (int)MIN(budget, p->pool->opts.max - p->pool->opts.min + 1u));
+	int last = fcntl(any, F_DUPFD_CLOEXEC, (int)MIN(budget, ports_in_range(p->pool)));
 
 	lb_cleanup_close(&last);
 }
@@ -321,7 +323,11 @@ int lb_udp_ports_new(struct lb_udp_ports **ret, const struct lb_udp_ports_opts *
 	int family = probe < 0 && errno == EAFNOSUPPORT ? AF_INET : AF_INET6;
 	struct ports_pool *pool = calloc(1, sizeof(*pool));
 
-	if (!pool || ports_join(ret, pool, opts->loop, opts->arg)) {
+	if (!pool)
+		return -ENOMEM;
+	if (lb_udp_port_histories_open(&pool->histories, opts->history_fd, opts->min, opts->max) ||
+	    ports_join(ret, pool, opts->loop, opts->arg)) {
+		lb_udp_port_histories_close(&pool->histories);
 		free(pool);
 		return -ENOMEM;
 	}
@@ -354,8 +360,10 @@ void lb_udp_ports_free(struct lb_udp_ports **pp)
 	if (!p)
 		return;
 	lb_udp_ports_close_all(p);
-	if (p->arg == p->pool->opts.arg)
+	if (p->arg == p->pool->opts.arg) {
+		lb_udp_port_histories_close(&p->pool->histories);
 		free(p->pool);
+	}
 	free(p);
 }
 
@@ -404,17 +412,18 @@ uint32_t lb_udp_ports_list(struct lb_udp_ports *p, uint32_t skip, struct lb_udp_
 	return count;
 }
 
-struct lb_udp_port *lb_udp_ports_adopt(struct lb_udp_ports *p, uint16_t number)
+struct lb_udp_port *lb_udp_ports_adopt(struct lb_udp_ports *p, struct lb_udp_key key,
+				       bool from_client)
 {
 	LB_UDP_LOCKED(&p->pool->lock);
+	uint16_t number = ntohs(key.own_port);
 	struct lb_udp_port *port = &p->pool->by_number[number];
 
 	if (!port->ports &&
 	    (ports_is_foreign(p, number) || !lb_fd_budget_allows_port(p->pool->opts.fds, true) ||
 	     ports_open(p, number)))
 		return NULL;
-	port->flows++;
-	return port;
+	return ports_enter(port, lb_udp_port_history_of(p->pool->histories, key, from_client));
 }
 
 /* --- drawing ---------------------------------------------------------------------------------- */
@@ -481,12 +490,6 @@ static uint32_t ports_walk_next(struct ports_walk *w)
 	return w->at;
 }
 
-static void ports_stamp(struct ports_history *h, uint16_t number)
-{
-	h->now += STAMP_STEP;
-	h->stamps[number] = h->now;
-}
-
 static uint16_t ports_next(const struct lb_udp_ports *p, struct ports_walk *w, bool among_open)
 {
 	uint32_t at = ports_walk_next(w);
@@ -494,63 +497,84 @@ static uint16_t ports_next(const struct lb_udp_ports *p, struct ports_walk *w, b
 	return among_open ? p->pool->open[at] : (uint16_t)(p->pool->opts.min + at);
 }
 
-/* Returns the port that was left first among some free ones, which it picks at random; 0: none. */
-static uint16_t ports_pick_oldest(struct lb_udp_ports *p, const struct ports_history *h,
-				  bool among_open, uint32_t looks)
+/* The lb_udp_port_age() from which a port is in the oldest part of the free ones among <count>. */
+static uint32_t ports_old_age(const struct lb_udp_port_history *h, uint32_t count)
 {
-	uint32_t count =
-		among_open ? p->pool->open_count : p->pool->opts.max - p->pool->opts.min + 1u;
+	uint32_t unused = count - MIN(count, h->taken);
+
+	return MAX(unused - unused / PARTS, 1);
+}
+
+/* Returns a random free port of at least <old_age>, or else the oldest in <looks>; 0: none. */
+static uint16_t ports_pick_old(struct lb_udp_ports *p, const struct lb_udp_port_history *h,
+			       bool among_open, uint32_t old_age, uint32_t looks)
+{
+	uint32_t count = among_open ? p->pool->open_count : ports_in_range(p->pool), age = 0;
 	struct ports_walk walk = ports_walk_begin(p, count), ahead = walk;
-	uint32_t found = 0;
 	uint16_t oldest = 0;
 
-	/* The stamps are seldom in the cache, and so their misses overlap. */
-	for (uint32_t i = 0; i < MIN(CANDIDATES, count); i++)
-		__builtin_prefetch(&h->stamps[ports_next(p, &ahead, among_open)]);
-	for (uint32_t i = 0; i < MIN(looks, count) && found < CANDIDATES; i++) {
+	for (uint32_t i = 0; i < MIN(looks, count) && age < old_age; i++) {
 		uint16_t number = ports_next(p, &walk, among_open);
 
-		/* An adopted flow may have a port of an earlier range. */
-		if (number < p->pool->opts.min || number > p->pool->opts.max ||
-		    h->stamps[number] & STAMP_TAKEN)
-			continue;
-		if (!found++ || h->now - h->stamps[number] > h->now - h->stamps[oldest])
+		/* The stamps are seldom in the cache, and so their misses overlap. */
+		for (uint32_t j = 0; i % PARTS == 0 && j < MIN(PARTS, count); j++)
+			__builtin_prefetch(&h->stamps[ports_next(p, &ahead, among_open)]);
+		if (lb_udp_port_age(h, number) > age) {
+			age = lb_udp_port_age(h, number);
 			oldest = number;
+		}
 	}
 	return oldest;
 }
 
-/* Saves a socket, if one has a port that these addresses have never used. */
+/* Saves a socket, if one has a port that is as good as those without. */
 static bool ports_find_shared(struct lb_udp_ports *p, struct lb_udp_key *key,
-			      const struct ports_history *h)
+			      const struct lb_udp_port_history *h)
 {
-	uint16_t number = ports_pick_oldest(p, h, true, CANDIDATES);
+	uint32_t old_age = ports_old_age(h, ports_in_range(p->pool));
+	uint16_t number = ports_pick_old(p, h, true, old_age, PARTS);
 
-	return number && !h->stamps[number] && ports_try_new(p, key, number, &(uint32_t){0});
+	return lb_udp_port_age(h, number) >= old_age &&
+	       ports_try_new(p, key, number, &(uint32_t){0});
 }
 
-static bool ports_find_old(struct lb_udp_ports *p, struct lb_udp_key *key, struct ports_history *h,
-			   bool among_open)
+static bool ports_find_old(struct lb_udp_ports *p, struct lb_udp_key *key,
+			   struct lb_udp_port_history *h, bool among_open)
 {
+	uint32_t count = among_open ? p->pool->open_count : ports_in_range(p->pool);
 	uint32_t binds = DRAWS;
 
 	for (uint32_t i = 0; i < DRAWS && binds; i++) {
-		uint16_t number = ports_pick_oldest(p, h, among_open, LOOKS_MAX);
+		uint16_t number =
+			ports_pick_old(p, h, among_open, ports_old_age(h, count), LOOKS_MAX);
 
 		if (!number)
 			break;
 		if (ports_try_new(p, key, number, &binds))
 			return true;
-		/* Another program or an adopted flow has it. It must not win each draw. */
-		ports_stamp(h, number);
+		/* Another program has it, or it is reserved. It must not win each draw. */
+		lb_udp_port_history_leave(h, number);
 	}
 	return false;
 }
 
-static uint32_t ports_count_draw(struct ports_pool *pool, uint64_t now_ms)
+/*
+ * Decides whether idle sockets stay. Where the descriptors do not cover the range, that confines
+ * flows to a part of it. So there it takes a load that would have used each port anyway.
+ */
+static void ports_count_draw(struct ports_pool *pool, uint64_t now_ms)
 {
-	ports_follow_time(pool, now_ms);
-	return ++pool->drawn;
+	uint64_t half = __atomic_load_n(&pool->opts.fds->max, __ATOMIC_RELAXED);
+	uint64_t lasting = MAX(OPEN_ENOUGH, ports_in_range(pool) > half ? ports_in_range(pool) : 0);
+
+	/* Each shard has its own clock. */
+	now_ms = MAX(now_ms, pool->drawn_ms);
+	pool->excess -= MIN(pool->excess, (now_ms - pool->drawn_ms) * OPENS_PER_MS);
+	pool->drawn_ms = now_ms;
+	if (pool->excess < lasting)
+		pool->excess++;
+	else
+		pool->keep_until_ms = now_ms + KEEP_MS;
 }
 
 /* One call of lb_udp_ports_draw(). */
@@ -558,6 +582,7 @@ struct ports_draw {
 	struct lb_udp_key *key;
 	uint64_t addresses;
 	uint32_t entry;
+	struct lb_udp_port_history *history;
 	struct ports_exhausted *exhausted;
 	struct lb_udp_port *port; /* the result */
 	/* For ports_draw_any(). */
@@ -579,39 +604,33 @@ static void ports_set_exhausted(const struct lb_udp_ports *p, const struct ports
 
 static bool ports_find(struct lb_udp_ports *p, const struct ports_draw *d)
 {
-	struct ports_history *h = &p->pool->histories[d->addresses % HISTORIES];
-	uint64_t now_ms = lb_loop_now_ms(p->loop);
-	bool is_brisk = ports_count_draw(p->pool, now_ms) > TRIM_MAX;
-	/* Beyond UDP's own share of descriptors, sockets open only as fast as idle ones close. */
-	bool may_open = lb_fd_budget_allows_port(p->pool->opts.fds, !is_brisk);
+	bool may_open = lb_fd_budget_allows_port(p->pool->opts.fds, true) &&
+			(!ports_keeps_sockets(p) || ports_has_spare_descriptors(p->pool));
 	bool has_enough = p->pool->open_count >= OPEN_ENOUGH ||
 			  !lb_fd_budget_allows_port(p->pool->opts.fds, false);
 
-	if (is_brisk && p->pool->open_count >= OPEN_ENOUGH)
-		p->pool->keep_until_ms = now_ms + KEEP_MS;
 	if (ports_is_exhausted(p, d))
 		return false;
-	return (may_open && has_enough && ports_find_shared(p, d->key, h)) ||
-	       ports_find_old(p, d->key, h, !may_open);
+	return (may_open && has_enough && ports_find_shared(p, d->key, d->history)) ||
+	       ports_find_old(p, d->key, d->history, !may_open);
 }
 
 static struct lb_udp_port *ports_count_flow(struct ports_pool *pool, const struct lb_udp_key *key,
-					    uint64_t addresses, uint32_t entry)
+					    struct lb_udp_port_history *h, uint32_t entry)
 {
 	struct lb_udp_port *port = &pool->by_number[ntohs(key->own_port)];
 
 	if (entry != LB_UDP_NO_ENTRY && !lb_udp_table_link(&pool->opts.table, 1, entry))
 		return NULL;
-	pool->histories[addresses % HISTORIES].stamps[port->number] |= STAMP_TAKEN;
-	port->flows++;
-	return port;
+	return ports_enter(port, h);
 }
 
 static void ports_take(struct lb_udp_ports *p, struct ports_draw *d)
 {
 	if (d->exhausted->addresses == d->addresses)
 		*d->exhausted = (struct ports_exhausted){0};
-	d->port = ports_count_flow(p->pool, d->key, d->addresses, d->entry);
+	ports_count_draw(p->pool, lb_loop_now_ms(p->loop));
+	d->port = ports_count_flow(p->pool, d->key, d->history, d->entry);
 }
 
 /* Looks at a few ports. False: ports_draw_any() has to go on. */
@@ -619,6 +638,8 @@ static bool ports_draw_quickly(struct lb_udp_ports *p, struct ports_draw *d)
 {
 	LB_UDP_LOCKED(&p->pool->lock);
 
+	d->history =
+		lb_udp_port_history_of(p->pool->histories, *d->key, d->entry == LB_UDP_NO_ENTRY);
 	if (ports_find(p, d)) {
 		ports_take(p, d);
 		return true;
@@ -628,7 +649,7 @@ static bool ports_draw_quickly(struct lb_udp_ports *p, struct ports_draw *d)
 	/* This search will probably be in vain too, so no other shard makes it meanwhile. */
 	if (d->exhausted->addresses == d->addresses)
 		ports_set_exhausted(p, d);
-	d->walk = ports_walk_begin(p, p->pool->opts.max - p->pool->opts.min + 1u);
+	d->walk = ports_walk_begin(p, ports_in_range(p->pool));
 	d->binds = lb_fd_budget_allows_port(p->pool->opts.fds, true) ? FOREIGN_MAX : 0;
 	return false;
 }
@@ -677,11 +698,13 @@ struct lb_udp_port *lb_udp_ports_draw_again(struct lb_udp_ports *p, uint16_t num
 					    struct lb_udp_key *key, uint32_t entry)
 {
 	LB_UDP_LOCKED(&p->pool->lock);
+	struct lb_udp_port_history *h =
+		lb_udp_port_history_of(p->pool->histories, *key, entry == LB_UDP_NO_ENTRY);
 
 	/* Another shard may just have closed its socket. */
 	if (!ports_try(p, key, number, &(uint32_t){1}))
 		return NULL;
-	return ports_count_flow(p->pool, key, ports_hash_addresses(p, *key), entry);
+	return ports_count_flow(p->pool, key, h, entry);
 }
 
 struct lb_udp_port *lb_udp_ports_find(struct lb_udp_ports *p, uint16_t number)
@@ -691,22 +714,19 @@ struct lb_udp_port *lb_udp_ports_find(struct lb_udp_ports *p, uint16_t number)
 	return __atomic_load_n(&port->ports, __ATOMIC_ACQUIRE) ? port : NULL;
 }
 
-static void ports_leave(struct lb_udp_port *port, const struct lb_udp_key *key, bool was_used)
+static void ports_leave(struct lb_udp_port *port, const struct lb_udp_key *key, bool from_client)
 {
 	struct ports_pool *pool = port->ports->pool;
-	struct ports_history *h =
-		&pool->histories[ports_hash_addresses(port->ports, *key) % HISTORIES];
 	LB_UDP_LOCKED(&pool->lock);
 
-	port->flows--;
-	if (was_used)
-		ports_stamp(h, port->number);
-	else
-		h->stamps[port->number] &= ~STAMP_TAKEN;
+	if (!--port->flows)
+		__atomic_fetch_add(&pool->opts.fds->idle, 1, __ATOMIC_RELAXED);
+	lb_udp_port_history_leave(lb_udp_port_history_of(pool->histories, *key, from_client),
+				  port->number);
 }
 
-void lb_udp_ports_leave(struct lb_udp_port **pp, const struct lb_udp_key *key, bool was_used)
+void lb_udp_ports_leave(struct lb_udp_port **pp, const struct lb_udp_key *key, bool from_client)
 {
 	if (*pp)
-		ports_leave(LB_TAKE_PTR(*pp), key, was_used);
+		ports_leave(LB_TAKE_PTR(*pp), key, from_client);
 }

@@ -5,8 +5,8 @@
  * fragments and ICMP errors of any flow find a socket.
  *
  * Ports are drawn at random (RFC 5452). A backend may remember a port's last client for minutes, so
- * of several free ports a flow gets the one that its backend has not seen for longest.
- * Sockets without flows are closed bit by bit.
+ * a flow gets one of the free ports that its backend has not seen for longest (port_history.h).
+ * Sockets without flows are closed, unless flows begin so fast that opening them would cost much.
  *
  * All shards draw from the same ports. Each has a struct lb_udp_ports of its own, and reads and
  * closes the sockets that it has opened. The functions take lb_udp_ports_lock() themselves.
@@ -58,6 +58,7 @@ struct lb_udp_ports_opts {
 	/* Whether a flow has <key> at its socket, but another in the table. May be NULL. */
 	bool (*is_hidden)(void *arg, const struct lb_udp_key *key);
 	void *arg;
+	int history_fd; /* for lb_udp_port_histories_open() */
 };
 
 /* Returns 0 or -errno. */
@@ -75,17 +76,18 @@ void *lb_udp_port_reader(const struct lb_udp_port *port);
 /*
  * Sets key->own_port so that no flow has <key> at its leg 1, and counts a flow at that port. Unless
  * <entry> is LB_UDP_NO_ENTRY, <key> is that of its leg 1, and is in the index before another shard
- * can draw. Returns NULL if there is no such port, or no descriptor for it.
+ * can draw. Only a flow from its client's address has no <entry>. Returns NULL if there is no such
+ * port, or no descriptor for it.
  */
 struct lb_udp_port *lb_udp_ports_draw(struct lb_udp_ports *p, struct lb_udp_key *key,
 				      uint32_t entry);
 /* Returns the port <number> if it has a socket, else NULL. It does not take the lock. */
 struct lb_udp_port *lb_udp_ports_find(struct lb_udp_ports *p, uint16_t number);
 /*
- * The flow with <key> has given up its port. <was_used>: the backend may have seen the flow. Does
+ * The flow with <key> has given up its port. <from_client>: it has its client's address. Does
  * nothing for NULL inside.
  */
-void lb_udp_ports_leave(struct lb_udp_port **pp, const struct lb_udp_key *key, bool was_used);
+void lb_udp_ports_leave(struct lb_udp_port **pp, const struct lb_udp_key *key, bool from_client);
 
 /* Whether a new flow could get <port>. */
 bool lb_udp_port_may_be_drawn(const struct lb_udp_port *port);
@@ -118,10 +120,11 @@ void lb_udp_ports_close_all(struct lb_udp_ports *p);
 /* Takes <socket> over, or closes it on failure. Returns 0; -EEXIST: the port has one; or -errno. */
 int lb_udp_ports_add(struct lb_udp_ports *p, struct lb_udp_port_fd socket);
 /*
- * Counts a flow that already has the port <number>, which may be outside of the range. Returns NULL
+ * Counts a flow that already has the port of <key>, which may be outside of the range. Returns NULL
  * if another program has the port now, or if there is no descriptor for it.
  */
-struct lb_udp_port *lb_udp_ports_adopt(struct lb_udp_ports *p, uint16_t number);
+struct lb_udp_port *lb_udp_ports_adopt(struct lb_udp_ports *p, struct lb_udp_key key,
+				       bool from_client);
 
 /*
  * Silences a socket that has become ready during a pause. So a pause begins at once, however many

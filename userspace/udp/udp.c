@@ -30,6 +30,7 @@ static int udp_make_ports(struct lb_udp *u)
 		.ready = lb_udp_on_port,
 		.is_hidden = lb_udp_client_port_hides,
 		.arg = u,
+		.history_fd = u->opts.history_fd,
 	};
 
 	return u == u->home ? lb_udp_ports_new(&u->ports, &ports)

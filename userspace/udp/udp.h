@@ -30,6 +30,7 @@ struct lb_udp_opts {
 	const struct lb_steer *const
 		*steer;              /* atomic; NULL inside until `source: client` is used */
 	uint16_t port_min, port_max; /* local ports towards backends */
+	int history_fd;              /* the file of port_history.h; -1: there is none */
 	bool paused;                 /* it waits for lb_udp_adopt() */
 };
 

@@ -136,6 +136,21 @@ def test_an_awaited_answer_arrives_and_ends_its_flow(udp, replace):
     assert d.wait_flows(1)[0]["reason"] == "done"
 
 
+@ON_RELAY
+def test_the_ports_of_ended_flows_return_last_after_a_reload_an_upgrade_and_a_kill(udp):
+    udp.serve()
+    brief = udp.rule(udp={"rest_ms": 10})
+    udp.start(brief, udp={"port_min": 20000, "port_max": 21099}, workers=2)
+    clients = [udp.client() for _ in range(150)]
+    seen = places(clients)
+    for change in (lambda _: udp.reload(brief)), upgrade, kill:
+        udp.daemon.ctl("kill", "--rule", "u")
+        udp.wait_metric("l4lb_udp_table_flows", 0)
+        change(udp)
+        seen += places(clients)
+        assert len(set(seen)) == len(seen)
+
+
 @BOTH_WAYS
 def test_a_resting_port_goes_on_resting(udp, replace):
     server, = udp.serve()

@@ -47,6 +47,7 @@ static int begin(void **state)
 		return -1;
 	return lb_udp_new(&udp, &(struct lb_udp_opts){.account = &account,
 						      .table = table,
+						      .history_fd = -1,
 						      .fds = &fds,
 						      .port_min = 61100,
 						      .port_max = 61100});

@@ -28,6 +28,7 @@ static int begin(void **state)
 		.others = {&accounts[1]},
 		.others_count = 1,
 		.table = {&meta, buckets, flows},
+		.history_fd = -1,
 		.fds = &fds,
 		.port_min = 61100,
 		.port_max = 61100 + ENTRIES,

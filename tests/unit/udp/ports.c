@@ -7,6 +7,7 @@
 #include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <unistd.h>
 
 #include <cmocka.h>
@@ -26,6 +27,7 @@ static struct lb_loop *loop;
 static struct lb_fd_budget fds;
 static struct lb_udp_ports *ports;
 static uint32_t readable;
+static int history_fd;
 
 static int setup(void **state)
 {
@@ -34,6 +36,7 @@ static int setup(void **state)
 	memset(flows, 0, sizeof(flows));
 	fds = (struct lb_fd_budget){.max = 400};
 	readable = 0;
+	history_fd = memfd_create("history", MFD_CLOEXEC);
 	return lb_udp_table_format(&table, ENTRIES) || lb_loop_new(&loop);
 }
 
@@ -41,7 +44,7 @@ static int teardown(void **state)
 {
 	lb_udp_ports_free(&ports);
 	lb_loop_free(loop);
-	return (int)fds.ports;
+	return close(history_fd) || fds.ports || fds.idle;
 }
 
 static void on_ready(void *arg, struct lb_udp_port *port, uint32_t events)
@@ -51,7 +54,8 @@ static void on_ready(void *arg, struct lb_udp_port *port, uint32_t events)
 
 static void make(uint16_t min, uint16_t max)
 {
-	const struct lb_udp_ports_opts opts = {loop, table, &fds, min, max, on_ready, NULL};
+	const struct lb_udp_ports_opts opts = {
+		loop, table, &fds, min, max, on_ready, .history_fd = history_fd};
 
 	assert_int_equal(lb_udp_ports_new(&ports, &opts), 0);
 }
@@ -71,6 +75,13 @@ static struct lb_udp_port *draw(uint16_t backend)
 	assert_true(lb_udp_table_has_port(&table, &f->side[1].key));
 	lb_udp_set_stage(f, LB_UDP_OPEN);
 	return port;
+}
+
+static struct lb_udp_port *adopt(uint16_t number)
+{
+	const struct lb_udp_key key = {.peer_port = htons(53), .own_port = htons(number)};
+
+	return lb_udp_ports_adopt(ports, key, false);
 }
 
 /* Returns a socket of another program at a port of the loopback address, which is in *addr. */
@@ -180,7 +191,7 @@ static void the_port_of_another_program_is_neither_drawn_nor_adopted(void **stat
 
 	make(lb_addr_port(&addr), lb_addr_port(&addr));
 	assert_null(draw(53));
-	assert_null(lb_udp_ports_adopt(ports, lb_addr_port(&addr)));
+	assert_null(adopt(lb_addr_port(&addr)));
 	close(fd);
 	run_for(1001);
 	assert_non_null(draw(53));
@@ -205,7 +216,7 @@ static void an_adopted_port_outside_of_the_range_gets_no_new_flow(void **state)
 
 	fds.max = 4;
 	make(FIRST, FIRST + 99);
-	assert_int_equal(lb_udp_ports_adopt(ports, number)->number, number);
+	assert_int_equal(adopt(number)->number, number);
 	for (uint16_t backend = 1; backend < 100; backend++)
 		assert_in_range(draw(backend)->number, FIRST, FIRST + 99);
 }
@@ -218,8 +229,8 @@ static void only_sockets_without_flows_are_closed(void **state)
 	make(FIRST, FIRST + 99);
 	for (int i = 0; i < 3; i++)
 		all[i] = draw(53);
-	lb_udp_ports_leave(&all[0], &flows[0].side[1].key, true);
-	lb_udp_ports_leave(&all[2], &flows[2].side[1].key, true);
+	lb_udp_ports_leave(&all[0], &flows[0].side[1].key, false);
+	lb_udp_ports_leave(&all[2], &flows[2].side[1].key, false);
 	run_for(300);
 	assert_int_equal(fds.ports, 1);
 	assert_int_equal(lb_udp_ports_list(ports, 0, listed), 1);
@@ -234,7 +245,7 @@ static void listed_sockets_stay_open_and_new_ones_come_last(void **state)
 	make(FIRST, FIRST + 99);
 	port = draw(53);
 	assert_int_equal(lb_udp_ports_list(ports, 0, listed), 1);
-	lb_udp_ports_leave(&port, &flows[0].side[1].key, true);
+	lb_udp_ports_leave(&port, &flows[0].side[1].key, false);
 	run_for(300);
 	port = draw(53);
 	assert_int_equal(lb_udp_ports_list(ports, 1, listed), 1);
@@ -275,22 +286,22 @@ static void a_second_socket_for_a_port_is_closed(void **state)
 	assert_int_equal(fds.ports, 1);
 }
 
-static void leave(uint32_t flow, bool was_used)
+static void leave(uint32_t flow)
 {
 	const struct lb_udp_key *key = &flows[flow].side[1].key;
 	struct lb_udp_port *port = lb_udp_ports_find(ports, ntohs(key->own_port));
 
 	lb_udp_table_unlink(&table, 1, flow);
-	lb_udp_ports_leave(&port, key, was_used);
+	lb_udp_ports_leave(&port, key, false);
 	lb_udp_clear(&flows[flow]);
 }
 
 /* Makes a flow that ends at once, and returns its port, counted from FIRST. */
-static uint32_t draw_and_leave(bool was_used)
+static uint32_t draw_and_leave(uint16_t backend)
 {
-	uint32_t number = draw(53)->number;
+	uint32_t number = draw(backend)->number;
 
-	leave(--meta.used, was_used);
+	leave(--meta.used);
 	return number - FIRST;
 }
 
@@ -301,7 +312,7 @@ static void a_port_returns_late_and_in_no_fixed_order(void **state)
 	fds.max = 4000;
 	make(FIRST, FIRST + 399);
 	for (uint32_t turn = 1000; turn < 5000; turn++) {
-		uint32_t port = draw_and_leave(true);
+		uint32_t port = draw_and_leave(53);
 
 		assert_true(turn - used_at[port] > 50);
 		early += turn - used_at[port] < 200;
@@ -323,9 +334,115 @@ static void a_port_that_was_just_left_is_not_taken_to_save_a_socket(void **state
 	for (int i = 0; i < 150; i++)
 		left[draw(53)->number - FIRST] = true;
 	for (uint32_t i = 0; i < 50; i++)
-		leave(i, true);
+		leave(i);
 	for (int i = 0; i < 50; i++)
 		assert_false(left[draw(53)->number - FIRST]);
+}
+
+/* 300 flows to one backend begin and end. None may get a port that is <seen>. */
+static void come_and_go(bool *seen)
+{
+	while (meta.used < 300) {
+		uint32_t at = draw(53)->number - FIRST;
+
+		assert_false(seen[at]);
+		seen[at] = true;
+	}
+	while (meta.used)
+		leave(--meta.used);
+}
+
+static void a_burst_gets_unused_ports_as_long_as_the_range_has_them(void **state)
+{
+	bool seen[700] = {false};
+
+	fds.max = 500;
+	make(FIRST, FIRST + 699);
+	come_and_go(seen);
+	come_and_go(seen);
+}
+
+static void a_burst_gets_unused_ports_with_descriptors_for_one_burst(void **state)
+{
+	bool seen[2000] = {false};
+
+	fds.max = 220;
+	make(FIRST, FIRST + 1999);
+	for (int i = 0; i < 3; i++) {
+		come_and_go(seen);
+		run_for(260);
+		run_for(20);
+	}
+}
+
+static void busy_backends_and_clients_leave_the_history_of_a_backend_alone(void **state)
+{
+	bool seen[700] = {false};
+
+	fds.max = 4000;
+	make(FIRST, FIRST + 699);
+	come_and_go(seen);
+	for (uint32_t i = 0; i < 50000; i++) {
+		struct lb_udp_key key = {.own = {i}, .peer_port = htons(53)};
+		struct lb_udp_port *port = lb_udp_ports_draw(ports, &key, LB_UDP_NO_ENTRY);
+
+		lb_udp_ports_leave(&port, &key, true);
+		draw_and_leave((uint16_t)(100 + i % 200));
+	}
+	come_and_go(seen);
+}
+
+static void the_next_daemon_avoids_the_ports_of_ended_and_of_lost_flows(void **state)
+{
+	bool seen[900] = {false};
+
+	make(FIRST, FIRST + 799);
+	come_and_go(seen);
+	while (meta.used < 100)
+		seen[draw(53)->number - FIRST] = true;
+	lb_udp_ports_free(&ports);
+	while (meta.used)
+		lb_udp_table_unlink(&table, 1, --meta.used);
+	make(FIRST, FIRST + 899);
+	come_and_go(seen);
+}
+
+static void a_damaged_history_costs_no_port(void **state)
+{
+	const size_t bytes = 80u << 20;
+	bool seen[700] = {false};
+	void *all;
+
+	assert_int_equal(ftruncate(history_fd, bytes), 0);
+	all = mmap(NULL, bytes, PROT_WRITE, MAP_SHARED, history_fd, 0);
+	assert_int_equal(munmap(memset(all, 0xff, bytes), bytes), 0);
+	make(FIRST, FIRST + 699);
+	come_and_go(seen);
+}
+
+/* The loop's clock stands still in a timer, so the rate is high on any machine. */
+static void draw_many(struct lb_timer *t)
+{
+	for (int i = 0; i < 5000; i++)
+		draw_and_leave(53);
+}
+
+static void idle_sockets_of_a_lasting_load_stay_but_give_way_to_flows_and_to_tcp(void **state)
+{
+	struct lb_timer t;
+
+	make(FIRST, FIRST + 1999);
+	lb_timer_init(&t, draw_many);
+	lb_timer_start(loop, &t, 0);
+	run_for(1);
+	run_for(260);
+	for (int i = 0; i < 100; i++)
+		draw_and_leave(53);
+	assert_int_equal(fds.ports, 600);
+	assert_non_null(adopt(free_port()));
+	fds.sessions = 100;
+	run_for(260);
+	assert_true(lb_fd_budget_allows_pipe(&fds));
 }
 
 static uint32_t looks, unlocked_looks;
@@ -362,8 +479,8 @@ static void search_again(struct lb_timer *t)
 
 static void a_search_of_all_ports_keeps_no_other_shard_waiting(void **state)
 {
-	const struct lb_udp_ports_opts opts = {loop,        table,    &fds,     FIRST,
-					       FIRST + 999, on_ready, hides_all};
+	const struct lb_udp_ports_opts opts = {loop,        table,    &fds,      FIRST,
+					       FIRST + 999, on_ready, hides_all, .history_fd = -1};
 	struct lb_timer t;
 
 	assert_int_equal(lb_udp_ports_new(&ports, &opts), 0);
@@ -393,6 +510,12 @@ int main(void)
 		TEST(a_second_socket_for_a_port_is_closed),
 		TEST(a_port_returns_late_and_in_no_fixed_order),
 		TEST(a_port_that_was_just_left_is_not_taken_to_save_a_socket),
+		TEST(a_burst_gets_unused_ports_as_long_as_the_range_has_them),
+		TEST(a_burst_gets_unused_ports_with_descriptors_for_one_burst),
+		TEST(busy_backends_and_clients_leave_the_history_of_a_backend_alone),
+		TEST(the_next_daemon_avoids_the_ports_of_ended_and_of_lost_flows),
+		TEST(a_damaged_history_costs_no_port),
+		TEST(idle_sockets_of_a_lasting_load_stay_but_give_way_to_flows_and_to_tcp),
 		TEST(a_search_of_all_ports_keeps_no_other_shard_waiting),
 	};
 

@@ -105,6 +105,7 @@ static int udp_part_workers_ready(struct lb_service *s)
 	for (uint32_t i = 0; i < opts.others_count; i++)
 		opts.others[i] = &s->envs[opts.first_other + i]->account;
 	opts.table = s->udp_store->table;
+	opts.history_fd = s->udp_store->history_fd;
 	opts.program = s->udp_store->program;
 	opts.why = s->udp_store->why;
 	opts.paused = !s->udp_store->is_claimed;

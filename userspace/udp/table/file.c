@@ -59,15 +59,22 @@ static int table_file_map(struct lb_udp_table_file *ret, int *fd, uint32_t entri
 	return 0;
 }
 
+bool lb_udp_file_is_written_in_place(int fd)
+{
+	struct statfs fs;
+
+	/* These two write each change to a new block. */
+	return !fstatfs(fd, &fs) && fs.f_type != BTRFS_SUPER_MAGIC && fs.f_type != ZFS_SUPER_MAGIC;
+}
+
 static int table_file_allocate(int fd, size_t bytes)
 {
 	struct statfs fs;
 
 	if (fstatfs(fd, &fs))
 		return -errno;
-	/* These two write each change to a new block. And a file must name its boot. */
-	if (fs.f_type == BTRFS_SUPER_MAGIC || fs.f_type == ZFS_SUPER_MAGIC ||
-	    !*table_file_origin().boot)
+	/* A file must name its boot. */
+	if (!lb_udp_file_is_written_in_place(fd) || !*table_file_origin().boot)
 		return -EOPNOTSUPP;
 	/* Other programs need /run too. A tmpfs without a limit has no blocks at all. */
 	if (fs.f_blocks && bytes > fs.f_bavail * (size_t)fs.f_bsize / 2)

@@ -13,6 +13,8 @@ struct lb_udp_table_file {
 	int fd;
 };
 
+/* Whether the file system of <fd> rewrites a mapped file without needing further room. */
+bool lb_udp_file_is_written_in_place(int fd);
 /*
  * Makes an empty table in the empty file <fd>, or with -1 in a memfd. A file gets all its blocks
  * now, so that no write raises SIGBUS. Returns 0 or -errno, and takes <fd> in both cases.

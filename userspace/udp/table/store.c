@@ -16,8 +16,9 @@
 #include "base/log.h"
 #include "base/plural.h"
 
-#define NAME  "udp-flows"
-#define DRAFT "udp-flows.new"
+#define NAME    "udp-flows"
+#define DRAFT   "udp-flows.new"
+#define HISTORY "udp-ports"
 
 /* The pinned maps of an earlier daemon. */
 struct pinned {
@@ -196,7 +197,23 @@ static void store_warm_all(const struct lb_udp_store *s)
 	}
 }
 
-/* Removes file, maps and program, whichever daemon has made them. */
+static void store_open_history(struct lb_udp_store *s)
+{
+	if (s->dir_fd < 0 || !lb_udp_file_is_written_in_place(s->dir_fd))
+		return;
+	s->history_fd = openat(s->dir_fd, HISTORY, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+	s->is_history_new = s->history_fd >= 0;
+	if (!s->is_history_new)
+		s->history_fd = openat(s->dir_fd, HISTORY, O_RDWR | O_NOFOLLOW | O_CLOEXEC);
+}
+
+static bool store_remove_file(int dir_fd)
+{
+	(void)unlinkat(dir_fd, DRAFT, 0);
+	return !unlinkat(dir_fd, NAME, 0);
+}
+
+/* Removes files, maps and program, whichever daemon has made them. */
 static void store_remove(const struct lb_udp_store *s)
 {
 	(void)lb_udp_store_unload(s->dir_fd);
@@ -213,6 +230,7 @@ int lb_udp_store_open(struct lb_udp_store **ret, const struct lb_udp_store_opts 
 
 	if (!s)
 		return -ENOMEM;
+	s->history_fd = -1;
 	s->grafts = opts->grafts;
 	s->why = opts->why;
 	s->dir_fd = opts->dir_fd < 0 ? -1 : fcntl(opts->dir_fd, F_DUPFD_CLOEXEC, 0);
@@ -238,6 +256,7 @@ int lb_udp_store_open(struct lb_udp_store **ret, const struct lb_udp_store_opts 
 		lb_warn("udp.max_flows: the table of the previous daemon keeps its size of %u "
 			"flows; stop the daemon and start it to apply %u",
 			s->table.meta->entries, opts->entries);
+	store_open_history(s);
 	store_warm_all(s);
 	*ret = LB_TAKE_PTR(s);
 	return 0;
@@ -263,8 +282,8 @@ void lb_udp_store_claim(struct lb_udp_store *s)
 	if (renames && renameat(s->dir_fd, DRAFT, s->dir_fd, NAME))
 		lb_warn("udp: flows will not outlive a crash: " NAME ": %s", strerror(errno));
 	else if (!renames && !store_has_name(s, lb_udp_store_fd(s)))
-		(void)lb_udp_store_unload(s->dir_fd);
-	s->is_draft = false;
+		(void)store_remove_file(s->dir_fd);
+	s->is_draft = s->is_history_new = false;
 	s->is_claimed = true;
 }
 
@@ -280,8 +299,8 @@ int lb_udp_store_fd(const struct lb_udp_store *s)
 
 bool lb_udp_store_unload(int dir_fd)
 {
-	(void)unlinkat(dir_fd, DRAFT, 0);
-	return !unlinkat(dir_fd, NAME, 0);
+	(void)unlinkat(dir_fd, HISTORY, 0);
+	return store_remove_file(dir_fd);
 }
 
 void lb_udp_store_leave(struct lb_udp_store *s, bool keep)
@@ -301,6 +320,9 @@ void lb_udp_store_close(struct lb_udp_store **store)
 		lb_udp_program_remove(s->grafts);
 	else if (s->is_draft)
 		(void)unlinkat(s->dir_fd, DRAFT, 0);
+	if (s->is_history_new)
+		(void)unlinkat(s->dir_fd, HISTORY, 0);
+	lb_cleanup_close(&s->history_fd);
 	lb_udp_store_leave(s, false);
 	store_close_home(&s->home);
 	store_close_home(&s->former);

@@ -26,7 +26,9 @@ struct lb_udp_store {
 	struct lb_udp_home former;      /* an earlier daemon's table, whose flows move to <table> */
 	struct lb_graft_table *grafts;
 	int dir_fd;
-	bool is_draft; /* <home> is new, and goes away unless it is claimed */
+	int history_fd;      /* the file of udp/port_history.h; -1: there is none */
+	bool is_history_new; /* that file goes away unless the store is claimed */
+	bool is_draft;       /* <home> is new, and goes away unless it is claimed */
 	bool is_claimed;
 };
 

@@ -104,6 +104,7 @@ static void make_shard(bool paused)
 {
 	const struct lb_udp_opts opts = {.account = &account,
 					 .table = table,
+					 .history_fd = -1,
 					 .fds = &fds,
 					 .port_min = 61100,
 					 .port_max = 61100,
