@@ -18,8 +18,6 @@ import threading
 from collections import namedtuple
 from pathlib import Path
 
-import pytest
-
 from . import reloading, takeover
 from .grafting import endpoint, offloads
 from .net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
@@ -39,12 +37,6 @@ _serials = itertools.count()
 
 # A datagram at a backend: the backend's number, the sender's (address, port), and the payload.
 Seen = namedtuple("Seen", "backend peer data")
-
-
-@pytest.fixture(name="udp_path", params=[*PATHS, NAT])
-def with_nat(request):
-    """A test file that imports this also runs on `nat`, where the daemon begins the first flows."""
-    return request.param
 
 
 def family_of(addr):
@@ -180,7 +172,6 @@ class Site:
 
     def __init__(self, net, make_daemon, path, **checksums):
         self.net, self.path, self._make_daemon = net, path, make_daemon
-        self.carrier = GRAFT if path == NAT else path  # of a flow that the daemon has begun
         self.daemon = None
         self.seen = []  # of all backends, in the order of arrival
         self.servers = {}  # by number
