@@ -28,10 +28,10 @@
  * come back. Masquerading never uses a client's address, so there are no claims. The backend has
  * one source, for its route. Its answers may be missing for some clients only, so it has a DOUBT
  * (lb/nat.h) of its own, which stops no other backend. Where the firewall may filter outgoing
- * packets by their source (host/source_rules.h), no client can earn a lease for the others.
+ * packets by their source (host/firewall.h), no client can earn a lease for the others.
  *
  * PORTS. A backend with port 0 gets the port that the client used. It has one lease for all plain
- * ports: those that no rule of this host sets apart (host/port_rules.h). Other ports neither earn
+ * ports: those that no rule of this host sets apart (host/firewall.h). Other ports neither earn
  * nor use it. A claim names the backend's port, so none can be made ahead. Such a backend is
  * therefore left to the daemon where a rule masquerades. The daemon also repeats each failed try,
  * because only it knows whether the port has to be open (config/portless.h).
@@ -73,7 +73,7 @@ struct lb_nat_terms {
 	/* For PORTS. */
 	__u32 masquerades;
 	__u64 plain[65536 / 64]; /* a bit for each port */
-	__u32 source_rules;      /* for TRANSPARENT: the result of lb_source_rules_follow() */
+	__u32 source_rules;      /* for TRANSPARENT: the result of lb_firewall_source_filters() */
 	__u32 pad;
 };
 

@@ -15,23 +15,14 @@
 
 #include <pthread.h>
 
-#include "base/port_set.h"
-
-/* What rules may do with TCP packets on lo. */
-struct lb_loopback_rules {
-	struct lb_port_set zoned; /* they get a zone, or NOTRACK */
-	struct lb_port_set marked;
-	bool needs_conntrack, reads_marks;
-};
+#include "host/firewall.h"
 
 /* All zero is a valid start, with <lock> initialised. */
 struct lb_loopback {
 	pthread_mutex_t lock; /* protects <ports> */
 	struct lb_port_set ports;
 	uint64_t read_ms;
-	uint32_t generation;
-	bool known; /* <nftables> is that of <generation> */
-	struct lb_loopback_rules nftables;
+	struct lb_firewall firewall;
 };
 
 /*

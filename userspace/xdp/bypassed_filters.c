@@ -151,11 +151,10 @@ static void bypassed_on_chain(void *arg, const struct lb_nftables_hook *h)
 /* Asks each time, because nf_tables may be loaded with the first rules, which go unreported. */
 static int bypassed_read_chains(struct lb_xdp_bypassed *s, bool anew)
 {
-	uint32_t before = s->rules_generation;
-	int err = lb_nftables_generation(&s->rules_generation);
+	bool changed = lb_firewall_follow(&s->firewall, 0);
 
-	if (err || (!anew && s->rules_generation == before))
-		return err;
+	if (s->firewall.err || (!anew && !changed))
+		return s->firewall.err;
 	for_each_bypassed (at, s)
 		at->in.chain = at->out.chain = false;
 	return lb_nftables_hooks(bypassed_on_chain, s);

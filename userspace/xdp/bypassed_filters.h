@@ -8,6 +8,7 @@
 
 #include <lb/xdp.h>
 
+#include "host/firewall.h"
 #include "host/netlink.h"
 #include "xdp/interfaces.h"
 
@@ -31,7 +32,7 @@ struct lb_xdp_bypassed_iface {
 struct lb_xdp_bypassed {
 	/* The id of tc_graft. 0: it is not attached, and would come behind the present programs. */
 	uint32_t graft_id;
-	uint32_t rules_generation;
+	struct lb_firewall firewall;
 	int err; /* of the last reading; 0 or -errno */
 	struct lb_xdp_bypassed_iface at[LB_XDP_IFACES_MAX];
 };

@@ -16,8 +16,8 @@
 #include "cluster/passing/plan.h"
 #include "cluster/passing/sources.h"
 #include "cluster/passing/udp.h"
+#include "host/firewall.h"
 #include "host/links.h"
-#include "host/masquerade.h"
 #include "kernel/port_range.h"
 
 /* By then this daemon has said which sources and holds of the previous one it needs. */
@@ -49,7 +49,7 @@ struct lb_passing {
 	struct lb_passing_udp *udp;
 
 	/* --- the thread `host` --- */
-	struct lb_masquerade masquerade;
+	struct lb_firewall firewall;
 	uint64_t nat_checked_ms;
 	uint16_t port_min;
 	bool knows_ifaces;
@@ -419,7 +419,8 @@ static uint16_t passing_source_port_min(struct lb_passing *p)
 	struct lb_port_set ephemeral;
 	uint16_t port = 1;
 
-	if (lb_masquerade_is_possible(&p->masquerade))
+	(void)lb_firewall_follow(&p->firewall, LB_FIREWALL_NAT);
+	if (lb_firewall_may_masquerade(&p->firewall))
 		return 0;
 	if (lb_port_range_read(&ephemeral))
 		return p->port_min;

@@ -35,7 +35,7 @@ void lb_nat_flows_free(struct lb_nat_flows **flows);
 /* The program's tables have the routes as they are after <routings> (lb_host_subscriber). */
 void lb_nat_flows_note_routes(struct lb_nat_flows *f, uint32_t routings);
 /*
- * Says whether the host may masquerade (host/masquerade.h), as it is assumed to at first. If not,
+ * Says whether the host may masquerade (host/firewall.h), as it is assumed to at first. If not,
  * no other connection can get a port of ours, and most ports need no entry in conntrack.
  * To be called each second.
  */

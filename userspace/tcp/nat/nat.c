@@ -21,9 +21,8 @@
 #include "config/listen.h"
 #include "config/source.h"
 #include "host/addresses.h"
+#include "host/firewall.h"
 #include "host/host.h"
-#include "host/masquerade.h"
-#include "host/source_rules.h"
 #include "kernel/nat/nat.h"
 #include "loop/thread.h"
 #include "rule/paths.h"
@@ -63,15 +62,13 @@ struct lb_nat_service {
 	const char *obstacle; /* why it is closed all the same; NULL: it is not */
 	char obstacle_text[192];
 	uint32_t unprobed; /* rules that net.ipv4.tcp_mtu_probing keeps from the kernel */
-	struct lb_nat_plain_ports plain;
-	struct lb_source_rules source_rules;
-	bool keeps_addresses;            /* a rule on the path has `source: client` */
+	struct lb_firewall firewall;
+	unsigned int questions;          /* those that the rules on the path have for it */
 	uint64_t ports_seen, flows_seen; /* counts at the last warning */
 	uint64_t warned_ms;              /* when that was; 0: never */
 	struct lb_thread thread;
 	struct lb_host_subscriber changes;
 	struct lb_timer check, sysctls;
-	struct lb_masquerade masquerade;
 	bool rerouted;     /* routes or addresses have changed since the last check */
 	uint64_t moved_ns; /* lb_sources_moved_ns() at the last change of routes */
 };
@@ -174,6 +171,7 @@ static void nat_follow_probing(struct lb_nat_service *n)
 	n->unprobed = rules;
 }
 
+/* Whether a rule on the path has `source: client`. */
 static bool nat_keeps_addresses(const struct lb_config *config)
 {
 	for (size_t i = 0; i < config->rules_count; i++)
@@ -186,9 +184,11 @@ static bool nat_keeps_addresses(const struct lb_config *config)
 /* Finds the ports and clients for which a lease proves nothing. The caller holds the lock. */
 static void nat_follow_firewall(struct lb_nat_service *n)
 {
-	lb_nat_plain_ports_follow(&n->plain, n->nat);
+	lb_nat_plain_ports_follow(n->nat, &n->firewall, n->questions | LB_FIREWALL_NAT);
 	__atomic_store_n(&lb_nat_terms(n->nat)->source_rules,
-			 n->keeps_addresses ? lb_source_rules_follow(&n->source_rules) : UINT32_MAX,
+			 n->questions & LB_FIREWALL_SOURCES
+				 ? lb_firewall_source_filters(&n->firewall)
+				 : UINT32_MAX,
 			 __ATOMIC_SEQ_CST);
 }
 
@@ -245,9 +245,15 @@ static void nat_log_shortage(struct lb_nat_service *n)
 
 /* --- the thread ------------------------------------------------------------------------------- */
 
+/* Call it after nat_follow_firewall(), without the lock. */
 static void nat_follow_masquerading(struct lb_nat_service *n)
 {
-	lb_nat_flows_note_masquerading(n->env->flows, lb_masquerade_is_possible(&n->masquerade));
+	bool possible;
+
+	pthread_mutex_lock(&n->lock);
+	possible = lb_firewall_may_masquerade(&n->firewall);
+	pthread_mutex_unlock(&n->lock);
+	lb_nat_flows_note_masquerading(n->env->flows, possible);
 }
 
 static void nat_on_host_timer(struct lb_timer *t)
@@ -374,8 +380,8 @@ void lb_nat_service_open_path(struct lb_nat_service *n, struct lb_nat_env *env)
 	pthread_mutex_lock(&n->lock);
 	backends = n->open ? RENEW_AT_RELOAD : RENEW_MAX;
 	n->open = true;
-	lb_nat_plain_ports_configure(&n->plain, *env->config);
-	n->keeps_addresses = nat_keeps_addresses(*env->config);
+	n->questions = (lb_nat_plain_ports_are_wanted(*env->config) ? LB_FIREWALL_PORTS : 0) |
+		       (nat_keeps_addresses(*env->config) ? LB_FIREWALL_SOURCES : 0);
 	n->named = lb_nat_is_named(*env->config);
 	nat_follow_host(n, backends);
 	if (!n->obstacle && n->named)

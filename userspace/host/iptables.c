@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* See port_rules.h. A question about a table loads its module, which this file must never cause. */
+/* See iptables.h. A question about a table loads its module, which this file must never cause. */
+#include "host/iptables.h"
+
 #include <errno.h>
 #include <netinet/in.h>
 #include <stddef.h>
@@ -12,7 +14,6 @@
 #include <linux/netfilter_ipv6/ip6_tables.h>
 
 #include "base/cleanup.h"
-#include "host/port_rules.h"
 
 #define PATH_BYTES 64
 
@@ -72,7 +73,7 @@ static bool legacy_has_rules(bool ipv6, const char *table, bool only_output)
 	return info.num_entries > (unsigned int)__builtin_popcount(info.valid_hooks) + 1;
 }
 
-bool lb_port_rules_legacy_filters_output(bool ipv6)
+bool lb_iptables_filters_output(bool ipv6)
 {
 	static const char *const tables[] = {"filter", "mangle", "raw"};
 
@@ -83,7 +84,7 @@ bool lb_port_rules_legacy_filters_output(bool ipv6)
 	return false;
 }
 
-bool lb_port_rules_have_legacy(void)
+bool lb_iptables_has_rules(void)
 {
 	static const char *const tables[] = {"filter", "nat", "mangle", "raw", "security"};
 
@@ -148,7 +149,7 @@ static bool legacy_has_target(bool ipv6, const char *table, bool early, const ch
 	return false;
 }
 
-bool lb_port_rules_legacy_may_need_output(void)
+bool lb_iptables_may_need_output(void)
 {
 	for (int ipv6 = 0; ipv6 < 2; ipv6++)
 		if (legacy_has_target(ipv6, "raw", true, "CT", "NOTRACK") ||
@@ -157,7 +158,7 @@ bool lb_port_rules_legacy_may_need_output(void)
 	return false;
 }
 
-bool lb_port_rules_may_have_legacy_nat(void)
+bool lb_iptables_may_have_nat(void)
 {
 	return legacy_may_exist("ip", "nat") || legacy_may_exist("ip6", "nat");
 }

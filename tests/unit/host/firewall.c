@@ -1,0 +1,79 @@
+/* SPDX-License-Identifier: MIT */
+/* firewall: what rules of nftables add to the facts, and when these are read again. */
+#include "host/firewall.h"
+
+#include "base/cleanup.h"
+#include "sandbox.h"
+
+#define ALL (LB_FIREWALL_NAT | LB_FIREWALL_LOOPBACK | LB_FIREWALL_SOURCES | LB_FIREWALL_PORTS)
+
+#define AT(hook, rules) "chain at_" hook " { type filter hook " hook " priority 0; " rules "; }; "
+#define SUB             "chain sub { ip saddr 10.0.0.1 tcp dport 80 notrack; }; "
+
+static void load(const char *chains)
+{
+	char command[512];
+
+	snprintf(command, sizeof(command), "nft 'flush ruleset; table inet t { %s }'", chains);
+	sandbox_run(command);
+}
+
+static void assert_ports(const struct lb_port_set *set, const char *expected)
+{
+	char text[64];
+
+	lb_port_set_print(set, 0, text, sizeof(text));
+	assert_string_equal(text, expected);
+}
+
+static void each_question_sees_only_the_rules_that_its_packets_reach(void **state)
+{
+	static const struct {
+		const char *chains, *special, *zoned;
+		uint32_t sources;
+	} rows[] = {
+		{SUB AT("output", "jump sub"), "80", "80", LB_FIREWALL_IPV4},
+		{SUB AT("output", "meta mark vmap { 1 : jump sub }"), "80", "80", LB_FIREWALL_IPV4},
+		{SUB AT("output", "oif != lo jump sub"), "80", "", LB_FIREWALL_IPV4},
+		{SUB AT("output", "meta l4proto udp jump sub"), "", ""},
+		{SUB AT("prerouting", "jump sub"), "", "80"},
+		{SUB AT("forward", "jump sub"), "", ""},
+		{SUB "chain n { type nat hook output priority 0; jump sub; };", "80", ""},
+		{AT("input", "tcp sport > 99 drop"), "0-99", ""},
+		{AT("output", "ip saddr 127.0.0.1 tcp dport { 1, 5 } drop"), "0-65535", ""},
+	};
+	struct lb_firewall f = {};
+
+	sandbox_required();
+	for (size_t i = 0; i < LB_ARRAY_SIZE(rows); i++) {
+		load(rows[i].chains);
+		assert_true(lb_firewall_follow(&f, ALL));
+		assert_int_equal(f.err, 0);
+		assert_ports(&f.facts.ports.special, rows[i].special);
+		assert_ports(&f.facts.loopback.zoned, rows[i].zoned);
+		assert_int_equal(f.facts.sources, rows[i].sources);
+		assert_int_equal(f.facts.nat, strstr(rows[i].chains, "type nat") != NULL);
+	}
+}
+
+static void a_generation_is_read_again_only_for_other_questions(void **state)
+{
+	struct lb_firewall f = {};
+
+	sandbox_required();
+	load(SUB AT("output", "jump sub"));
+	assert_true(lb_firewall_follow(&f, LB_FIREWALL_NAT));
+	assert_false(lb_firewall_follow(&f, LB_FIREWALL_NAT));
+	assert_true(lb_firewall_follow(&f, LB_FIREWALL_PORTS));
+	assert_ports(&f.facts.ports.special, "80");
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		cmocka_unit_test(each_question_sees_only_the_rules_that_its_packets_reach),
+		cmocka_unit_test(a_generation_is_read_again_only_for_other_questions),
+	};
+
+	return cmocka_run_group_tests(tests, sandbox_try_network, NULL);
+}

@@ -1,0 +1,66 @@
+/* SPDX-License-Identifier: MIT */
+/* The questions about the firewall, and what one rule of nftables adds to their answers. Pure. */
+#ifndef LB_HOST_FIREWALL_RULE_H
+#define LB_HOST_FIREWALL_RULE_H
+
+#include "base/port_set.h"
+
+struct nlattr;
+
+enum {
+	/*
+	 * May NAT of this host give one of its ports to another connection? Masquerading does that,
+	 * and so does any other translation when two connections would look the same
+	 * (nf_nat_l4proto_unique_tuple()). The rules are not read: it is enough that NAT has a
+	 * hook.
+	 */
+	LB_FIREWALL_NAT = 1 << 0,
+	/* What may rules do with TCP packets on lo? See loopback.h. */
+	LB_FIREWALL_LOOPBACK = 1 << 1,
+	/*
+	 * May outgoing TCP be filtered by its source address? With `source: client`, one client's
+	 * connection then proves nothing about another's.
+	 */
+	LB_FIREWALL_SOURCES = 1 << 2,
+	/*
+	 * Which ports of other hosts may be treated specially? If a TCP connection of this host
+	 * passes to one of the other ports, it would pass alike to all of them. A port counts as
+	 * special if any condition sets it apart from most ports, and all ports do if a condition
+	 * is not understood.
+	 */
+	LB_FIREWALL_PORTS = 1 << 3,
+};
+
+/* Bits of a set of address families. */
+enum { LB_FIREWALL_IPV4 = 1, LB_FIREWALL_IPV6 = 2, LB_FIREWALL_BOTH = 3 };
+
+/* One member for each question. It has a meaning only if the question was asked. */
+struct lb_firewall_facts {
+	bool nat;
+	struct lb_loopback_rules {
+		struct lb_port_set zoned; /* they get a zone, or NOTRACK */
+		struct lb_port_set marked;
+		bool needs_conntrack, reads_marks;
+	} loopback;
+	uint32_t sources; /* the families that may have such a filter */
+	struct {
+		struct lb_port_set special;
+		bool masquerades; /* a rule may give other connections an address of this host */
+	} ports;
+};
+
+/* How packets come to a rule. */
+struct lb_firewall_path {
+	uint8_t family;    /* NFPROTO_* of its table */
+	bool out;          /* they are on their way out */
+	uint8_t questions; /* those that are about these packets */
+};
+
+/* Gets a chain or a <map> of verdicts to which packets go on. <name> "": there is none. */
+typedef void (*lb_firewall_jump_fn)(void *arg, struct lb_firewall_path path, const char *name,
+				    bool map);
+/* Adds to <facts> what a rule with NFTA_RULE_EXPRESSIONS <all> may do. */
+void lb_firewall_rule_read(struct lb_firewall_facts *facts, struct lb_firewall_path path,
+			   const struct nlattr *all, lb_firewall_jump_fn jump, void *arg);
+
+#endif

@@ -1,0 +1,20 @@
+/* SPDX-License-Identifier: MIT */
+/* Asks legacy iptables, which has no generation and tells of no change. Needs CAP_NET_ADMIN. */
+#ifndef LB_HOST_IPTABLES_H
+#define LB_HOST_IPTABLES_H
+
+#include <stdbool.h>
+
+/* Whether legacy iptables has rules, or may have. */
+bool lb_iptables_has_rules(void);
+/* Whether it may have rules in OUTPUT or POSTROUTING of `filter`, `mangle` or `raw`. */
+bool lb_iptables_filters_output(bool ipv6);
+/* Whether it may have its table `nat`. Unlike the questions above, this one makes no table. */
+bool lb_iptables_may_have_nat(void);
+/*
+ * Whether it has a rule that may set a zone, NOTRACK, or the mark of an outgoing packet
+ * (host/loopback.h). Without root, tables that are built into the kernel count as empty.
+ */
+bool lb_iptables_may_need_output(void);
+
+#endif
