@@ -23,7 +23,7 @@
 #include "base/log_queue.h"
 #include "base/plural.h"
 #include "base/version.h"
-#include "config/config.h"
+#include "config/load.h"
 #include "config/notices.h"
 #include "daemon/exec_stop.h"
 #include "daemon/nat_selftest.h"

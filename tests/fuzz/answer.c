@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "backend/check/answer.h"
+#include "config/load.h"
 
 #define PASSWORD "sesame"
 

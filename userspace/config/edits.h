@@ -13,9 +13,6 @@
 #include <stddef.h>
 #include <stdint.h>
 
-struct lb_config;
-struct lb_yaml;
-
 struct lb_config_edit {
 	char *rule;      /* a rule's name, or "rule/route" */
 	char *addr;      /* as `addr` in lb.yaml */
@@ -41,14 +38,5 @@ void lb_config_edits_fini(struct lb_config_edits *edits);
 
 /* Whether two values of `addr` mean the same backend. */
 bool lb_config_is_same_backend(const char *a, const char *b);
-
-/*
- * Writes <edits> into <doc>, whose rules have their `defaults`. Appends the edits that were not
- * dropped to <kept>. Returns 0 or -ENOMEM.
- */
-int lb_config_edits_apply(const struct lb_config_edits *edits, struct lb_yaml *doc,
-			  struct lb_config_edits *kept);
-/* Call this when <config> is complete. Sets `origin` of the added backends. */
-void lb_config_edits_finish(struct lb_config *config);
 
 #endif

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* The steps of config.c that concern the rules. <root> is the tree that <config> was read from. */
+/* The steps of load.c that concern the rules. <root> is the tree that <config> was read from. */
 #ifndef LB_CONFIG_RULES_H
 #define LB_CONFIG_RULES_H
 

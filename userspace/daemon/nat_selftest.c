@@ -13,6 +13,7 @@
 
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "config/load.h"
 #include "config/notices.h"
 #include "daemon/start.h"
 #include "daemon/stop.h"

@@ -15,6 +15,7 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/plural.h"
+#include "config/load.h"
 #include "service/bans.h"
 #include "service/internal.h"
 #include "service/state_file.h"

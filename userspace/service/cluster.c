@@ -16,6 +16,7 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/plural.h"
+#include "config/load.h"
 #include "loop/thread.h"
 
 /* Interval at which the names of peers are looked up. */

@@ -19,6 +19,7 @@
 #include "base/log.h"
 #include "base/plural.h"
 #include "cluster/limits.h"
+#include "config/load.h"
 #include "config/shared.h"
 #include "flow/visit.h"
 #include "service/access_log.h"

@@ -12,6 +12,7 @@
 #include "backend/failover/backends.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "config/load.h"
 #include "flow/account/access_log.h"
 #include "flow/visit.h"
 #include "rule/limits/rule_limit.h"

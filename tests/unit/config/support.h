@@ -7,7 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "config/config.h"
+#include "config/load.h"
 
 /* Returns the canonical form of <config>. The caller frees it. */
 static inline char *printed(const struct lb_config *config)

@@ -10,6 +10,7 @@
 #include "../config/support.h"
 #include "backend/balance/method.h"
 #include "base/cleanup.h"
+#include "config/load.h"
 #include "config/schema/schema.h"
 
 #define TLS       "backend_tls: {enabled: true}, "

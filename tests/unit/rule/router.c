@@ -11,6 +11,7 @@
 #include <cmocka.h>
 
 #include "base/cleanup.h"
+#include "config/load.h"
 #include "config/sni_routes.h"
 #include "rule/rule.h"
 

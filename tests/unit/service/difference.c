@@ -9,6 +9,7 @@
 #include <cmocka.h>
 
 #include "base/cleanup.h"
+#include "config/load.h"
 #include "config/shared.h"
 
 #define RULE "{name: a, listen: \":80\", backends: [\"10.0.0.1:80\", \"10.0.0.2:80\"]"

@@ -9,6 +9,7 @@
 #include <cmocka.h>
 
 #include "base/cleanup.h"
+#include "config/load.h"
 
 static void routes_with_the_same_settings_share_one_context(void **state)
 {

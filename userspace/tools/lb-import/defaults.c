@@ -9,7 +9,7 @@
 #include <string.h>
 
 #include "base/cleanup.h"
-#include "config/config.h"
+#include "config/load.h"
 #include "config/schema/schema.h"
 #include "tools/lb-import/output.h"
 #include "tools/lb-import/print.h"

@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "base/cleanup.h"
-#include "config/config.h"
+#include "config/load.h"
 #include "tools/lb-import/print.h"
 #include "tools/lb-import/remarks.h"
 #include "tools/lb-import/routes.h"

@@ -7,7 +7,7 @@
 
 #include <sys/param.h>
 
-#include "config/config.h"
+#include "config/load.h"
 #include "config/units.h"
 
 #define VALUE_MAX 255

@@ -5,7 +5,7 @@
 #include <libgen.h>
 #include <sys/stat.h>
 
-#include "config/config.h"
+#include "config/load.h"
 #include "tools/common/ask.h"
 
 enum lb_kube_reply lb_kube_daemon_ask(const struct lb_kube_options *o, const char *command,

@@ -11,6 +11,7 @@
 
 #include "backend/check/answer.h"
 #include "base/cleanup.h"
+#include "config/load.h"
 
 /* In place of the server's next bytes: it closes the connection, or the time is over. */
 #define CLOSE "(close)"

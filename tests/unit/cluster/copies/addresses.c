@@ -10,6 +10,7 @@
 #include <cmocka.h>
 
 #include "base/cleanup.h"
+#include "config/load.h"
 
 static bool has(const struct lb_ip_list *list, uint32_t host)
 {

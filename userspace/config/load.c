@@ -4,7 +4,7 @@
  * defaults that depend on several keys -> checks for contradictions. These functions must never
  * return a configuration that had an error.
  */
-#include "config/config.h"
+#include "config/load.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -14,6 +14,7 @@
 #include "base/cleanup.h"
 #include "config/check/check.h"
 #include "config/defaults.h"
+#include "config/edits_tree.h"
 #include "config/files.h"
 #include "config/hidden.h"
 #include "config/include.h"
