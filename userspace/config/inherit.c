@@ -96,9 +96,9 @@ static bool inherit_can_merge(const struct lb_schema_key *key, const struct lb_y
 }
 
 /* Returns <own>, the mapping of the key <of> or NULL, with what it inherits from <shared>. */
-static struct lb_yaml_node *inherit_merge(struct lb_merger *m, const struct lb_schema_key *of,
-					  const struct lb_yaml_node *own,
-					  const struct lb_yaml_node *shared)
+static struct lb_yaml_node *inherit_mapping(struct lb_merger *m, const struct lb_schema_key *of,
+					    const struct lb_yaml_node *own,
+					    const struct lb_yaml_node *shared)
 {
 	struct lb_yaml_node *merged = lb_merger_new(m, LB_YAML_MAPPING, own ? own : shared);
 
@@ -110,7 +110,7 @@ static struct lb_yaml_node *inherit_merge(struct lb_merger *m, const struct lb_s
 		if (inherit_can_merge(key, value) && inherit_can_merge(key, below) &&
 		    inherit_holds(m, key, below) &&
 		    !(m->of && lb_schema_is_switched_off(key->block, value)))
-			value = inherit_merge(m, key, value, below);
+			value = inherit_mapping(m, key, value, below);
 		lb_merger_add(m, merged, own->keys[i], value);
 	}
 	for (size_t i = 0; i < shared->count; i++) {
@@ -121,7 +121,7 @@ static struct lb_yaml_node *inherit_merge(struct lb_merger *m, const struct lb_s
 		    inherit_is_displaced(m, of->name, own, key, value))
 			continue;
 		if (!m->of && inherit_can_merge(key, value)) {
-			value = inherit_merge(m, key, NULL, value);
+			value = inherit_mapping(m, key, NULL, value);
 		} else {
 			m->nodes += value->weight;
 			m->text_bytes += value->text_bytes;
@@ -140,7 +140,7 @@ struct lb_yaml_node *lb_inherit_rule(struct lb_merger *m, struct lb_yaml_node *r
 		return rule;
 	m->udp = lb_schema_means(lb_schema_find(&lb_schema_rule, "protocol"),
 				 protocol ? protocol : lb_yaml_get(defaults, "protocol"), "udp");
-	return inherit_merge(m, lb_schema_find(&lb_schema_root, "rules"), rule, defaults);
+	return inherit_mapping(m, lb_schema_find(&lb_schema_root, "rules"), rule, defaults);
 }
 
 const struct lb_yaml_node *lb_inherit_route(struct lb_yaml **space,
@@ -163,7 +163,7 @@ const struct lb_yaml_node *lb_inherit_route(struct lb_yaml **space,
 		    !strcmp(name, "backends"))
 			lb_merger_add(&m, settings, own->keys[i], own->items[i]);
 	}
-	m.doc->root = inherit_merge(&m, lb_schema_find(&lb_schema_root, "rules"), settings, node);
+	m.doc->root = inherit_mapping(&m, lb_schema_find(&lb_schema_root, "rules"), settings, node);
 	return m.err ? NULL : m.doc->root;
 }
 
@@ -179,11 +179,11 @@ struct found {
 };
 
 /*
- * Whether <map> has the key at <path> in effect, with the value <word> or, for NULL, any but an empty
- * list. In a list of mappings, the first one with the key counts. Appends to ret->path.
+ * Whether <map> has the key at <path> in effect, with the value <word> or, for NULL, any but an
+ * empty list. In a list of mappings, the first one with the key counts. Appends to ret->path.
  */
-static bool inherit_find(const struct lb_schema_block *block, const struct lb_yaml_node *map,
-			 const char *const *path, const char *word, struct found *ret)
+static bool inherit_find_key(const struct lb_schema_block *block, const struct lb_yaml_node *map,
+			     const char *const *path, const char *word, struct found *ret)
 {
 	const struct lb_yaml_node *value = lb_yaml_get(map, *path);
 	const size_t used = strlen(ret->path);
@@ -201,7 +201,7 @@ static bool inherit_find(const struct lb_schema_block *block, const struct lb_ya
 	for (size_t i = 0; lb_yaml_at(value, i); i++) {
 		snprintf(ret->path + used, PATH_BYTES - used, key->list ? "%s[%zu]." : "%s.", *path,
 			 i);
-		if (inherit_find(key->block, lb_yaml_at(value, i), path + 1, word, ret))
+		if (inherit_find_key(key->block, lb_yaml_at(value, i), path + 1, word, ret))
 			return true;
 	}
 	return false;
@@ -214,11 +214,11 @@ void lb_inherit_warn(const struct lb_yaml_node *own, const struct lb_yaml_node *
 		struct found loser = {}, winner = {}, written = {};
 		char key[2 * PATH_BYTES];
 
-		if (!inherit_find(&lb_schema_rule, merged, d->inherited, d->word, &winner) ||
-		    !inherit_find(&lb_schema_rule, own, d->own, NULL, &loser))
+		if (!inherit_find_key(&lb_schema_rule, merged, d->inherited, d->word, &winner) ||
+		    !inherit_find_key(&lb_schema_rule, own, d->own, NULL, &loser))
 			continue;
 		/* An author who writes both keys in one place means them. */
-		if (inherit_find(&lb_schema_rule, own, d->inherited, NULL, &written) &&
+		if (inherit_find_key(&lb_schema_rule, own, d->inherited, NULL, &written) &&
 		    (!written.from_anchor || loser.from_anchor))
 			continue;
 		snprintf(key, sizeof(key), "%s.%s", path, loser.path);

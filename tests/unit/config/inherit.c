@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* A file that looks closed and is open gets a warning, and one that says what it means gets none. */
+/*
+ * A file that looks closed and is open gets a warning, and one that says what it means gets none.
+ */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
