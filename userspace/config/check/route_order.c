@@ -249,10 +249,10 @@ static const char *order_find_exposed(struct order *o, size_t refusing, const st
 	for (size_t i = 0; i < o->rule->sni_count; i++) {
 		const struct lb_sni_config *route = &o->rule->sni[i];
 
+		if (o->pairs++ > PAIRS_MAX)
+			return NULL;
 		if (c->decrypted ? route->has_tls : lb_config_route_terminates(o->rule, route))
 			continue;
-		if (o->pairs > PAIRS_MAX)
-			return NULL;
 		if (i > refusing && !route->refuse &&
 		    order_share(o, route, c, late | prompt) != NONE)
 			return lb_config_sni_route_name(route);
