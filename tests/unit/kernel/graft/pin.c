@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* graft_pin, graft_attach: names and handles that tell versions and instances apart. */
+/* graft_pin, links: names and handles that tell versions and instances apart. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
