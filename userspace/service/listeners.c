@@ -428,7 +428,7 @@ static bool listen_covers(const struct lb_addr *addr, void *addresses)
 static void listen_move(struct lb_worker *w, uint32_t index, void *arg)
 {
 	/* A UDP listener may replace another, and no answer must find neither. */
-	LB_UDP_HALTED(lb_worker_env(w)->udp);
+	LB_UDP_BARRIER(lb_worker_env(w)->udp);
 	struct lb_pending_listeners *p = arg;
 
 	lb_worker_hand_listeners(w, listen_find_owner, &p->tcp);

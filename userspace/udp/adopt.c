@@ -259,7 +259,7 @@ static struct lb_udp *adopt_reader_of(const struct lb_udp *home, uint16_t port)
 	return home->common->shards[port % (home->index + 1)];
 }
 
-/* A flow goes to the reader of its port if it may, so its answers need no letter. */
+/* A flow goes to the reader of its port if it may, so its answers need no message. */
 struct lb_udp *lb_udp_shard_for(struct lb_udp *home, uint16_t port)
 {
 	return home->common->home_listeners ? home : adopt_reader_of(home, port);
@@ -298,16 +298,16 @@ static void adopt_entry(struct adopt *a, uint32_t entry)
 		a->result->ended++;
 }
 
-/* Halts workers that have not been asked before. */
-static struct lb_udp *adopt_halt(struct lb_udp *home)
+/* Begins a barrier, also for workers that have not been asked before. */
+static struct lb_udp *adopt_barrier(struct lb_udp *home)
 {
 	home->common->others_run = true;
-	return lb_udp_halt(home);
+	return lb_udp_barrier_begin(home);
 }
 
 void lb_udp_add_ports(struct lb_udp *u, const struct lb_udp_port_fd *ports, uint32_t count)
 {
-	LB_AUTO(lb_udp_go_on) struct lb_udp *home = adopt_halt(u);
+	LB_AUTO(lb_udp_barrier_end) struct lb_udp *home = adopt_barrier(u);
 
 	for (const struct lb_udp_port_fd *p = ports; p < ports + count; p++)
 		if (!lb_udp_ports_add(adopt_reader_of(home, p->number)->ports, *p) &&
@@ -334,7 +334,7 @@ static void adopt_listeners(struct lb_udp *u, bool after_kill)
 
 void lb_udp_adopt(struct lb_udp *u, struct lb_udp_adoption *adoption)
 {
-	LB_AUTO(lb_udp_go_on) struct lb_udp *home = adopt_halt(u);
+	LB_AUTO(lb_udp_barrier_end) struct lb_udp *home = adopt_barrier(u);
 	struct adopt a = {home, &u->opts.table, adoption, lb_clock_ns(), {{0}}};
 
 	adopt_listeners(u, !adoption->orderly && a.table->meta->used);
@@ -370,7 +370,7 @@ static void adopt_on_caught_up(struct lb_timer *t)
 
 void lb_udp_pause(struct lb_udp *u)
 {
-	LB_UDP_HALTED(u);
+	LB_UDP_BARRIER(u);
 
 	lb_udp_close_flow_sockets(u, 0);
 	lb_udp_settle(u);
@@ -381,7 +381,7 @@ void lb_udp_pause(struct lb_udp *u)
 
 void lb_udp_resume(struct lb_udp *u)
 {
-	LB_UDP_HALTED(u);
+	LB_UDP_BARRIER(u);
 
 	lb_udp_for_each_shard (s, u)
 		s->paused = false;
@@ -428,7 +428,7 @@ static void adopt_forget(struct lb_udp_entry *e)
 
 void lb_udp_leave(struct lb_udp *u)
 {
-	LB_UDP_HALTED(u);
+	LB_UDP_BARRIER(u);
 
 	lb_udp_hand_listeners(u, adopt_no_rule, NULL, NULL);
 	for (uint32_t i = 0; i < u->opts.table.meta->entries && u->entries[i].udp; i++)

@@ -77,7 +77,7 @@ static void drain_begin(struct lb_udp *u)
 
 void lb_udp_drain(struct lb_udp *u)
 {
-	LB_UDP_HALTED(u);
+	LB_UDP_BARRIER(u);
 
 	if (u->stop_ns)
 		return;
@@ -101,7 +101,7 @@ static bool drain_awaits_answers(const struct lb_udp *u)
 
 bool lb_udp_finish(struct lb_udp *u)
 {
-	LB_UDP_HALTED(u);
+	LB_UDP_BARRIER(u);
 
 	if (!u->stop_ns || u->paused)
 		return true;

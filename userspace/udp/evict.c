@@ -240,7 +240,7 @@ struct lb_udp_port *lb_udp_evict_for_port(struct lb_udp *u, struct lb_udp_key *k
 	return NULL;
 }
 
-static void evict_on_letter(struct lb_udp *u, struct lb_udp_letter *l)
+static void evict_on_message(struct lb_udp *u, struct lb_udp_inbox_message *msg)
 {
 	lb_udp_ports_trim_soon(u->ports);
 }
@@ -251,7 +251,8 @@ static bool evict_close_port(struct lb_udp *u, uint16_t number)
 	struct lb_udp *reader = lb_udp_ports_close_unused(u->ports, number);
 
 	if (reader)
-		(void)lb_udp_post(u, reader, &(struct lb_udp_letter){.fn = evict_on_letter});
+		(void)lb_udp_post(u, reader,
+				  &(struct lb_udp_inbox_message){.fn = evict_on_message});
 	return reader;
 }
 

@@ -125,30 +125,32 @@ static struct lb_udp_key forward_key_of(const struct lb_udp_message *m)
 	return key;
 }
 
-static void forward_on_question(struct lb_udp *u, struct lb_udp_letter *l);
+static void forward_on_question(struct lb_udp *u, struct lb_udp_inbox_message *msg);
 
-static void forward_lose_question(struct lb_udp *u, const struct lb_udp_letter *l)
+static void forward_lose_question(struct lb_udp *u, const struct lb_udp_inbox_message *msg)
 {
-	lb_udp_lane_leave(u, l->question.lane);
-	forward_drop(u, LB_UDP_DROP_OVERFLOW, &l->message);
+	lb_udp_lane_leave(u, msg->question.lane);
+	forward_drop(u, LB_UDP_DROP_OVERFLOW, &msg->datagrams);
 }
 
 static void forward_post_question(struct lb_udp *u, struct lb_udp *to,
 				  const struct lb_udp_question *q, const struct lb_udp_message *m)
 {
-	const struct lb_udp_letter l = {.fn = forward_on_question, .message = *m, .question = *q};
+	const struct lb_udp_inbox_message msg = {
+		.fn = forward_on_question, .datagrams = *m, .question = *q};
 
-	if (!to || !lb_udp_post(u, to, &l))
-		forward_lose_question(u, &l);
+	if (!to || !lb_udp_post(u, to, &msg))
+		forward_lose_question(u, &msg);
 }
 
 static void forward_set_aside(struct lb_udp *u, const struct lb_udp_question *q,
 			      const struct lb_udp_message *m)
 {
-	const struct lb_udp_letter l = {.fn = forward_on_question, .message = *m, .question = *q};
+	const struct lb_udp_inbox_message msg = {
+		.fn = forward_on_question, .datagrams = *m, .question = *q};
 
-	if (!lb_udp_set_aside(u, q->listener->rule, &l))
-		forward_lose_question(u, &l);
+	if (!lb_udp_set_aside(u, q->listener->rule, &msg))
+		forward_lose_question(u, &msg);
 }
 
 /* Gives <m> to its client's flow. Returns NULL, or another shard that has to do so. */
@@ -221,9 +223,9 @@ static void forward_question(struct lb_udp *u, struct lb_udp_question *q,
 		lb_udp_lane_done(u, q->lane);
 }
 
-static void forward_on_question(struct lb_udp *u, struct lb_udp_letter *l)
+static void forward_on_question(struct lb_udp *u, struct lb_udp_inbox_message *msg)
 {
-	forward_question(u, &l->question, &l->message);
+	forward_question(u, &msg->question, &msg->datagrams);
 }
 
 /* Sends <m> on its way to the rule of <l>. It has come by a socket that is no listener. */
@@ -504,26 +506,27 @@ static void forward_answer(struct lb_udp_entry *e, const struct lb_udp_message *
 		__atomic_fetch_sub(out.parcels, 1, __ATOMIC_RELEASE);
 }
 
-static void forward_on_answer(struct lb_udp *u, struct lb_udp_letter *l)
+static void forward_on_answer(struct lb_udp *u, struct lb_udp_inbox_message *msg)
 {
-	const struct lb_udp_key key = forward_key_of(&l->message);
+	const struct lb_udp_key key = forward_key_of(&msg->datagrams);
 	struct lb_udp_entry *e = lb_udp_find_at_socket(u, &key);
 
 	if (e)
-		forward_answer(e, &l->message);
+		forward_answer(e, &msg->datagrams);
 	else
-		forward_drop(u, LB_UDP_DROP_NO_FLOW, &l->message);
+		forward_drop(u, LB_UDP_DROP_NO_FLOW, &msg->datagrams);
 }
 
 /* <m> is an answer for <entry>. It must not overtake one that another shard has read. */
 static void forward_to_keeper(struct lb_udp *u, uint32_t entry, const struct lb_udp_message *m)
 {
-	const struct lb_udp_letter l = {.fn = forward_on_answer, .message = *m, .entry = entry};
+	const struct lb_udp_inbox_message msg = {
+		.fn = forward_on_answer, .datagrams = *m, .entry = entry};
 	struct lb_udp *keeper = lb_udp_keeper(u, entry);
 
 	if (keeper == u && !lb_udp_inboxes_have_answers(u, entry))
 		forward_answer(lb_udp_kept(u, entry), m);
-	else if (!keeper || !lb_udp_post_answer(u, keeper, &l))
+	else if (!keeper || !lb_udp_post_answer(u, keeper, &msg))
 		forward_drop(u, keeper ? LB_UDP_DROP_OVERFLOW : LB_UDP_DROP_NO_FLOW, m);
 }
 

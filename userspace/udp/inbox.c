@@ -8,8 +8,8 @@
 
 #include "udp/shard.h"
 
-/* A letter weighs so much more than its payload. A socket's buffer counts about the same. */
-#define LETTER_WEIGHT 1024u
+/* A message weighs so much more than its payload. A socket's buffer counts about the same. */
+#define MESSAGE_WEIGHT 1024u
 /* A few milliseconds of work. */
 #define FULL_WEIGHT (512u << 10)
 /* A queue holds no more than two sockets would. */
@@ -29,7 +29,7 @@ _Static_assert(LB_UDP_SHARDS_MAX <= 32, "<to_wake> has a bit for each shard");
 struct lb_udp_aside {
 	struct lb_udp_aside *next;
 	const struct lb_rule *rule;
-	struct lb_udp_letter *first, **end;
+	struct lb_udp_inbox_message *first, **end;
 };
 
 static uint64_t inbox_weight(const struct lb_udp_queue *q)
@@ -37,9 +37,9 @@ static uint64_t inbox_weight(const struct lb_udp_queue *q)
 	return __atomic_load_n(&q->weight, __ATOMIC_SEQ_CST);
 }
 
-static uint32_t inbox_weight_of(const struct lb_udp_letter *l)
+static uint32_t inbox_weight_of(const struct lb_udp_inbox_message *msg)
 {
-	return LETTER_WEIGHT + l->message.bytes;
+	return MESSAGE_WEIGHT + msg->datagrams.bytes;
 }
 
 bool lb_udp_inbox_is_empty(const struct lb_udp *u)
@@ -61,26 +61,27 @@ bool lb_udp_inboxes_are_full(const struct lb_udp *u)
 	return false;
 }
 
-static struct lb_udp_letter *inbox_copy(const struct lb_udp_letter *l)
+static struct lb_udp_inbox_message *inbox_copy(const struct lb_udp_inbox_message *msg)
 {
-	struct lb_udp_letter *copy = malloc(sizeof(*l) + l->message.bytes);
+	struct lb_udp_inbox_message *copy = malloc(sizeof(*msg) + msg->datagrams.bytes);
 
 	if (!copy)
 		return NULL;
-	*copy = *l;
-	if (l->message.data)
-		copy->message.data = memcpy(copy + 1, l->message.data, l->message.bytes);
+	*copy = *msg;
+	if (msg->datagrams.data)
+		copy->datagrams.data = memcpy(copy + 1, msg->datagrams.data, msg->datagrams.bytes);
 	return copy;
 }
 
 static bool inbox_post(struct lb_udp *from, struct lb_udp *to, struct lb_udp_queue *q,
-		       const struct lb_udp_letter *l)
+		       const struct lb_udp_inbox_message *msg)
 {
-	struct lb_udp_letter *copy = inbox_weight(q) < OVERFULL_WEIGHT ? inbox_copy(l) : NULL;
+	struct lb_udp_inbox_message *copy =
+		inbox_weight(q) < OVERFULL_WEIGHT ? inbox_copy(msg) : NULL;
 
 	if (!copy)
 		return false;
-	__atomic_fetch_add(&q->weight, inbox_weight_of(l), __ATOMIC_SEQ_CST);
+	__atomic_fetch_add(&q->weight, inbox_weight_of(msg), __ATOMIC_SEQ_CST);
 	copy->next = __atomic_load_n(&q->posted, __ATOMIC_RELAXED);
 	while (!__atomic_compare_exchange_n(&q->posted, &copy->next, copy, true, __ATOMIC_SEQ_CST,
 					    __ATOMIC_RELAXED))
@@ -90,21 +91,22 @@ static bool inbox_post(struct lb_udp *from, struct lb_udp *to, struct lb_udp_que
 	return true;
 }
 
-bool lb_udp_post(struct lb_udp *from, struct lb_udp *to, const struct lb_udp_letter *l)
+bool lb_udp_post(struct lb_udp *from, struct lb_udp *to, const struct lb_udp_inbox_message *msg)
 {
-	return inbox_post(from, to, &to->inbox.questions, l);
+	return inbox_post(from, to, &to->inbox.questions, msg);
 }
 
-bool lb_udp_post_answer(struct lb_udp *from, struct lb_udp *to, const struct lb_udp_letter *l)
+bool lb_udp_post_answer(struct lb_udp *from, struct lb_udp *to,
+			const struct lb_udp_inbox_message *msg)
 {
-	uint32_t *of_flow = &from->common->answers_weights[l->entry];
+	uint32_t *of_flow = &from->common->answers_weights[msg->entry];
 	bool is_modest =
-		__atomic_fetch_add(of_flow, inbox_weight_of(l), __ATOMIC_SEQ_CST) < MODEST_WEIGHT;
+		__atomic_fetch_add(of_flow, inbox_weight_of(msg), __ATOMIC_SEQ_CST) < MODEST_WEIGHT;
 	struct lb_udp_queue *q = &to->inbox.answers;
 
-	if ((is_modest || inbox_weight(q) < OVERFULL_WEIGHT / 2) && inbox_post(from, to, q, l))
+	if ((is_modest || inbox_weight(q) < OVERFULL_WEIGHT / 2) && inbox_post(from, to, q, msg))
 		return true;
-	__atomic_fetch_sub(of_flow, inbox_weight_of(l), __ATOMIC_SEQ_CST);
+	__atomic_fetch_sub(of_flow, inbox_weight_of(msg), __ATOMIC_SEQ_CST);
 	return false;
 }
 
@@ -135,8 +137,8 @@ static void inbox_retry_soon(struct lb_udp *u)
 
 void lb_udp_wake_others(struct lb_udp *u)
 {
-	/* A halt ends with empty inboxes. */
-	if (u->common->is_halted)
+	/* A barrier ends with empty inboxes. */
+	if (u->common->in_barrier)
 		u->inbox.to_wake = 0;
 	for (uint32_t left = u->inbox.to_wake; left; left &= left - 1) {
 		int i = __builtin_ctz(left);
@@ -148,47 +150,48 @@ void lb_udp_wake_others(struct lb_udp *u)
 	}
 }
 
-/* Returns the letters that were posted, oldest first. */
-static struct lb_udp_letter *inbox_take(struct lb_udp_queue *q)
+/* Returns the messages that were posted, oldest first. */
+static struct lb_udp_inbox_message *inbox_take(struct lb_udp_queue *q)
 {
-	struct lb_udp_letter *newest = __atomic_exchange_n(&q->posted, NULL, __ATOMIC_SEQ_CST);
-	struct lb_udp_letter *oldest = NULL;
+	struct lb_udp_inbox_message *newest =
+		__atomic_exchange_n(&q->posted, NULL, __ATOMIC_SEQ_CST);
+	struct lb_udp_inbox_message *oldest = NULL;
 
 	while (newest) {
-		struct lb_udp_letter *l = newest;
+		struct lb_udp_inbox_message *msg = newest;
 
-		newest = l->next;
-		l->next = oldest;
-		oldest = l;
+		newest = msg->next;
+		msg->next = oldest;
+		oldest = msg;
 	}
 	return oldest;
 }
 
-/* Handles the letter *first, and takes it out of its list. */
-static void inbox_handle_first(struct lb_udp *u, struct lb_udp_letter **first)
+/* Handles the message *first, and takes it out of its list. */
+static void inbox_handle_first(struct lb_udp *u, struct lb_udp_inbox_message **first)
 {
-	struct lb_udp_letter *l = *first;
+	struct lb_udp_inbox_message *msg = *first;
 
-	l->fn(u, l);
-	*first = l->next;
-	l->next = u->inbox.handled;
-	u->inbox.handled = l;
+	msg->fn(u, msg);
+	*first = msg->next;
+	msg->next = u->inbox.handled;
+	u->inbox.handled = msg;
 	lb_udp_flush_soon(u);
 }
 
-/* Handles up to <most> of the letters that were taken from <q>. Returns their number. */
+/* Handles up to <most> of the messages that were taken from <q>. Returns their number. */
 static uint32_t inbox_handle_taken(struct lb_udp *u, struct lb_udp_queue *q, uint32_t most)
 {
 	uint64_t weight = 0;
 	uint32_t count = 0;
 
 	for (; count < most && q->taken; count++) {
-		const struct lb_udp_letter *l = q->taken;
+		const struct lb_udp_inbox_message *msg = q->taken;
 
-		weight += inbox_weight_of(l);
+		weight += inbox_weight_of(msg);
 		if (q == &u->inbox.answers)
-			__atomic_fetch_sub(&u->common->answers_weights[l->entry],
-					   inbox_weight_of(l), __ATOMIC_SEQ_CST);
+			__atomic_fetch_sub(&u->common->answers_weights[msg->entry],
+					   inbox_weight_of(msg), __ATOMIC_SEQ_CST);
 		inbox_handle_first(u, &q->taken);
 	}
 	if (count)
@@ -196,7 +199,7 @@ static uint32_t inbox_handle_taken(struct lb_udp *u, struct lb_udp_queue *q, uin
 	return count;
 }
 
-/* Handles up to <most> of the letters that <q> has now. Returns whether those were all. */
+/* Handles up to <most> of the messages that <q> has now. Returns whether those were all. */
 static bool inbox_handle(struct lb_udp *u, struct lb_udp_queue *q, uint32_t most)
 {
 	if (!inbox_weight(q))
@@ -211,7 +214,7 @@ static bool inbox_handle(struct lb_udp *u, struct lb_udp_queue *q, uint32_t most
 
 static bool inbox_is_held(const struct lb_udp *u, const struct lb_rule *rule)
 {
-	return !u->common->is_halted && lb_select_is_held(rule->select);
+	return !u->common->in_barrier && lb_select_is_held(rule->select);
 }
 
 /* Returns the link that leads to the questions of <rule>, or else the last of the list. */
@@ -229,9 +232,11 @@ bool lb_udp_must_set_aside(struct lb_udp *u, const struct lb_rule *rule)
 	return inbox_is_held(u, rule) || *inbox_link_to(u, rule);
 }
 
-bool lb_udp_set_aside(struct lb_udp *u, const struct lb_rule *rule, const struct lb_udp_letter *l)
+bool lb_udp_set_aside(struct lb_udp *u, const struct lb_rule *rule,
+		      const struct lb_udp_inbox_message *msg)
 {
-	struct lb_udp_letter *copy = u->inbox.aside_weight < ASIDE_WEIGHT ? inbox_copy(l) : NULL;
+	struct lb_udp_inbox_message *copy =
+		u->inbox.aside_weight < ASIDE_WEIGHT ? inbox_copy(msg) : NULL;
 	struct lb_udp_aside **link = inbox_link_to(u, rule);
 
 	if (!copy)
@@ -247,7 +252,7 @@ bool lb_udp_set_aside(struct lb_udp *u, const struct lb_rule *rule, const struct
 	copy->next = NULL;
 	*(*link)->end = copy;
 	(*link)->end = &copy->next;
-	u->inbox.aside_weight += inbox_weight_of(l);
+	u->inbox.aside_weight += inbox_weight_of(msg);
 	inbox_retry_soon(u);
 	return true;
 }
@@ -299,13 +304,13 @@ static void inbox_on_retry(struct lb_timer *t)
 	lb_udp_wake_others(u);
 }
 
-static void inbox_free_all(struct lb_udp_letter **first)
+static void inbox_free_all(struct lb_udp_inbox_message **first)
 {
 	while (*first) {
-		struct lb_udp_letter *l = *first;
+		struct lb_udp_inbox_message *msg = *first;
 
-		*first = l->next;
-		free(l);
+		*first = msg->next;
+		free(msg);
 	}
 }
 

@@ -174,8 +174,8 @@ struct lb_udp_common {
 	struct lb_udp_ranges *ranges;
 	struct lb_select_observer observer;
 
-	/* These change only in a halt. */
-	bool is_halted;
+	/* These change only in a barrier. */
+	bool in_barrier;
 	uint32_t home_listeners; /* those with <needs_home>: see turn.h */
 	uint64_t finish_ns;      /* when the daemon took the last question; 0: not yet */
 	struct lb_list listeners;
@@ -183,8 +183,8 @@ struct lb_udp_common {
 
 	/* Only the home uses these. */
 	bool others_run, others_wait;
-	uint32_t halts;
-	pthread_barrier_t barrier; /* all workers pass it when a halt begins, and when it ends */
+	uint32_t barrier_depth;
+	pthread_barrier_t meeting; /* all workers pass it when a barrier begins, and when it ends */
 	struct lb_list closed;     /* listeners that events of this iteration may still point to */
 	struct lb_task free_closed;
 	struct lb_timer caught_up; /* gives the listeners their usual buffers after a takeover */
@@ -231,7 +231,7 @@ struct lb_udp {
 	struct lb_udp_offload *offload; /* NULL: the kernel forwards nothing */
 	struct lb_udp_io *io;
 	struct lb_udp_lane *lanes_done; /* they wait for the next flush */
-	struct lb_task flush, halt;
+	struct lb_task flush, barrier;
 	struct lb_udp_ports *ports;
 	struct lb_udp_evict *evict;
 	struct lb_udp_tracked *tracked;
@@ -328,7 +328,7 @@ void lb_udp_listener_watch(struct lb_udp_listener *l);
 void lb_udp_listener_unwatch(struct lb_udp_listener *l);
 /* Whether the datagrams of <l> have to wait in its socket. It is then not read for a moment. */
 bool lb_udp_listener_waits(struct lb_udp_listener *l);
-/* Returns another socket at <own>, which is an address of <l>, or -errno. In a halt. */
+/* Returns another socket at <own>, which is an address of <l>, or -errno. In a barrier. */
 int lb_udp_listener_bind_beside(const struct lb_udp_listener *l, const struct lb_addr *own);
 /* Forwards the questions that have come. The kernel refuses further ones at our own sockets. */
 void lb_udp_listeners_refuse_questions(struct lb_udp *u);
@@ -356,7 +356,9 @@ bool lb_udp_is_needed(const struct lb_udp_entry *e, uint64_t since_ns);
 
 /* --- flow_socket.c ---------------------------------------------------------------------------- */
 
-/* In a halt, gives <e> a socket in place of <l>, for `timeouts.drain_ms`. False: it gets none. */
+/*
+ * In a barrier, gives <e> a socket in place of <l>, for `timeouts.drain_ms`. False: it gets none.
+ */
 bool lb_udp_flow_socket_open(struct lb_udp_entry *e, const struct lb_udp_listener *l);
 /* Closes the flow sockets with <port> (0: all). Their flows end, unless they have a listener. */
 void lb_udp_close_flow_sockets(struct lb_udp *u, uint16_t port);
@@ -365,7 +367,7 @@ void lb_udp_flow_socket_leave(struct lb_udp_entry *e);
 
 /* --- forward.c -------------------------------------------------------------------------------- */
 
-/* Forwards a batch of <l>, in a halt. */
+/* Forwards a batch of <l>, in a barrier. */
 void lb_udp_read_listener(struct lb_udp_listener *l);
 void lb_udp_on_listener(struct lb_watch *w, uint32_t events);
 void lb_udp_on_flow_socket(struct lb_watch *w, uint32_t events);

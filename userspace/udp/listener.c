@@ -218,7 +218,7 @@ void lb_udp_disown_listeners(struct lb_udp *u)
 
 int lb_udp_listen(struct lb_udp *u, struct lb_udp_listener **pl)
 {
-	LB_UDP_HALTED(u);
+	LB_UDP_BARRIER(u);
 	struct lb_udp_listener *l = *pl, **first = &u->common->by_port[lb_addr_port(&l->addr)];
 	struct lb_udp_port *port = lb_udp_ports_find(u->ports, lb_addr_port(&l->addr));
 	int err = lb_watch_add(u->loop, &l->watch, l->socket.fd, EPOLLIN, lb_udp_on_listener);
@@ -378,7 +378,7 @@ void lb_udp_hand_listeners(struct lb_udp *u,
 			   const struct lb_rule *(*next)(const struct lb_addr *addr, void *arg),
 			   bool (*covers)(const struct lb_addr *addr, void *arg), void *arg)
 {
-	LB_UDP_HALTED(u);
+	LB_UDP_BARRIER(u);
 	bool any_leaves = false;
 
 	lb_udp_count_overflows(u);

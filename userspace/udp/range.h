@@ -16,7 +16,7 @@
 /* Returns 0 or -ENOMEM. */
 int lb_udp_ranges_new(struct lb_udp *u);
 void lb_udp_ranges_free(struct lb_udp *u);
-/* Lists the ranges again, after listeners or their rules have changed. In a halt. */
+/* Lists the ranges again, after listeners or their rules have changed. In a barrier. */
 void lb_udp_ranges_follow(struct lb_udp *u);
 /* Takes the range of <l>, if it has one, off that list. */
 void lb_udp_range_forget(const struct lb_udp_listener *l);

@@ -227,14 +227,14 @@ static struct lb_udp_key retry_key_of(const struct lb_udp_message *quoted)
 	return key;
 }
 
-static void retry_on_report(struct lb_udp *u, struct lb_udp_letter *l)
+static void retry_on_report(struct lb_udp *u, struct lb_udp_inbox_message *msg)
 {
-	const struct lb_udp_key key = retry_key_of(&l->message);
+	const struct lb_udp_key key = retry_key_of(&msg->datagrams);
 	struct lb_udp_entry *e = lb_udp_find_at_socket(u, &key);
-	struct lb_udp_error report = l->report;
+	struct lb_udp_error report = msg->report;
 	bool is_whole;
 
-	report.quoted = l->message;
+	report.quoted = msg->datagrams;
 	report.quoted.tos = 0; /* it is that of the ICMP message */
 	if (!e || !retry_believes(e, &report) ||
 	    (e->rule && !retry_is_port_closed(&report) && lb_udp_outlasts(e, report.error)))
@@ -246,22 +246,22 @@ static void retry_on_report(struct lb_udp *u, struct lb_udp_letter *l)
 
 void lb_udp_read_errors(struct lb_udp *u, struct lb_udp_port *port)
 {
-	struct lb_udp_letter l = {.fn = retry_on_report};
+	struct lb_udp_inbox_message msg = {.fn = retry_on_report};
 
 	for (uint32_t i = 0; i < LB_UDP_BATCH; i++) {
 		struct lb_udp_key key;
 		struct lb_udp *keeper;
 
-		if (!lb_udp_io_receive_error(u->io, port->socket, &l.report))
+		if (!lb_udp_io_receive_error(u->io, port->socket, &msg.report))
 			return;
-		l.message = l.report.quoted;
-		l.message.own_port = port->number;
-		key = retry_key_of(&l.message);
-		l.entry = lb_udp_entry_at_socket(u, &key);
-		keeper = lb_udp_keeper(u, l.entry);
+		msg.datagrams = msg.report.quoted;
+		msg.datagrams.own_port = port->number;
+		key = retry_key_of(&msg.datagrams);
+		msg.entry = lb_udp_entry_at_socket(u, &key);
+		keeper = lb_udp_keeper(u, msg.entry);
 		if (keeper == u)
-			retry_on_report(u, &l);
+			retry_on_report(u, &msg);
 		else if (keeper)
-			(void)lb_udp_post_answer(u, keeper, &l);
+			(void)lb_udp_post_answer(u, keeper, &msg);
 	}
 }

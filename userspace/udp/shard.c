@@ -28,9 +28,9 @@ void lb_udp_flush_soon(struct lb_udp *u)
 		lb_loop_defer(u->loop, &u->flush, shard_on_flush);
 }
 
-/* --- halts ------------------------------------------------------------------------------------ */
+/* --- barriers --------------------------------------------------------------------------------- */
 
-/* A letter passes each shard once at most. */
+/* A message passes each shard once at most. */
 void lb_udp_settle(struct lb_udp *home)
 {
 	for (bool again = true; again;) {
@@ -52,53 +52,53 @@ static void shard_do_nothing(struct lb_task *t)
 /* At the end of an iteration, no fetched event points to a listener that the home may take. */
 static void shard_wait(struct lb_task *t)
 {
-	struct lb_udp *u = lb_container_of(t, struct lb_udp, halt);
+	struct lb_udp *u = lb_container_of(t, struct lb_udp, barrier);
 
-	pthread_barrier_wait(&u->common->barrier);
-	pthread_barrier_wait(&u->common->barrier);
+	pthread_barrier_wait(&u->common->meeting);
+	pthread_barrier_wait(&u->common->meeting);
 	/* The loop must look at the clock before it sleeps. */
 	lb_loop_again(u->loop, t, shard_do_nothing);
 }
 
-static void shard_on_halt(void *arg)
+static void shard_on_barrier(void *arg)
 {
 	struct lb_udp *u = arg;
 
-	lb_loop_defer(u->loop, &u->halt, shard_wait);
+	lb_loop_defer(u->loop, &u->barrier, shard_wait);
 }
 
-struct lb_udp *lb_udp_halt(struct lb_udp *home)
+struct lb_udp *lb_udp_barrier_begin(struct lb_udp *home)
 {
 	struct lb_udp_common *c = home ? home->common : NULL;
 	struct lb_loop_call calls[LB_UDP_SHARDS_MAX];
 
-	if (!c || c->halts++)
+	if (!c || c->barrier_depth++)
 		return home;
 	c->others_wait = c->others_run;
 	if (c->others_wait) {
 		for (uint32_t i = 0; i < home->index; i++)
-			lb_loop_call_begin(c->shards[i]->loop, &calls[i], shard_on_halt,
+			lb_loop_call_begin(c->shards[i]->loop, &calls[i], shard_on_barrier,
 					   c->shards[i]);
-		pthread_barrier_wait(&c->barrier);
+		pthread_barrier_wait(&c->meeting);
 		for (uint32_t i = 0; i < home->index; i++)
 			lb_loop_call_wait(&calls[i]);
 	}
-	c->is_halted = true;
+	c->in_barrier = true;
 	lb_udp_settle(home);
 	lb_udp_turns_recall(home);
 	return home;
 }
 
-void lb_udp_go_on(struct lb_udp **home)
+void lb_udp_barrier_end(struct lb_udp **home)
 {
 	struct lb_udp_common *c = *home ? (*home)->common : NULL;
 
-	if (!c || --c->halts)
+	if (!c || --c->barrier_depth)
 		return;
 	lb_udp_settle(*home);
-	c->is_halted = false;
+	c->in_barrier = false;
 	if (c->others_wait)
-		pthread_barrier_wait(&c->barrier);
+		pthread_barrier_wait(&c->meeting);
 }
 
 void lb_udp_move_home(struct lb_udp_entry *e)

@@ -11,11 +11,11 @@
  *      (inbox.h), which keep their order. The shards take turns at a listener (turn.h).
  *  S3  While datagrams of a client are under way, a *lane* leads all of them to one shard
  *      (lane.h). Only that shard may begin a flow for the client.
- *  S4  Listeners, their rules, <paused> and <stop_ns> change only during a *halt*: the other
+ *  S4  Listeners, their rules, <paused> and <stop_ns> change only during a *barrier*: the other
  *      workers wait between two event-loop iterations, no datagram is under way, and the home reads
  *      all listeners. Its thread may then act for any shard.
  *  S5  The home keeps all flows with a flow socket, a port of a wide range, the client's address
- *      or `udp.per_datagram`. An entry moves only to the home, and in a halt.
+ *      or `udp.per_datagram`. An entry moves only to the home, and in a barrier.
  */
 #ifndef LB_UDP_SHARD_H
 #define LB_UDP_SHARD_H
@@ -27,14 +27,14 @@
 	for (struct lb_udp *const *at_ = (u)->common->shards, *s = *at_; s; s = *++at_)
 
 /*
- * Sends what <u> has queued, and wakes the shards that have letters from it. A retry may end any
+ * Sends what <u> has queued, and wakes the shards that have messages from it. A retry may end any
  * flow of <u>, so the caller must not be working on one.
  */
 void lb_udp_flush(struct lb_udp *u);
 /* Does that at the end of the iteration, so that few calls send the datagrams of all sockets. */
 void lb_udp_flush_soon(struct lb_udp *u);
 
-/* --- during a halt ---------------------------------------------------------------------------- */
+/* --- during a barrier ------------------------------------------------------------------------- */
 
 /* Forwards all datagrams that have been read. */
 void lb_udp_settle(struct lb_udp *home);

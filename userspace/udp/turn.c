@@ -99,10 +99,10 @@ void lb_udp_turn_note(struct lb_udp_listener *l, const struct lb_udp_way *way)
 	t->last = way->to;
 }
 
-static void turn_on_letter(struct lb_udp *u, struct lb_udp_letter *letter)
+static void turn_on_message(struct lb_udp *u, struct lb_udp_inbox_message *msg)
 {
-	letter->listener->reader = u;
-	lb_udp_listener_watch(letter->listener);
+	msg->listener->reader = u;
+	lb_udp_listener_watch(msg->listener);
 }
 
 static struct lb_udp *turn_next(struct lb_udp_listener *l, uint32_t batch)
@@ -123,11 +123,12 @@ void lb_udp_turn_pass(struct lb_udp_listener *l, uint32_t batch)
 {
 	struct lb_udp *u = l->reader, *to = turn_next(l, batch);
 
-	if (to == u || u->common->is_halted)
+	if (to == u || u->common->in_barrier)
 		return;
 	l->turn = (struct lb_udp_turn_at){0};
 	lb_udp_listener_unwatch(l);
-	if (!lb_udp_post(u, to, &(struct lb_udp_letter){.fn = turn_on_letter, .listener = l}))
+	if (!lb_udp_post(u, to,
+			 &(struct lb_udp_inbox_message){.fn = turn_on_message, .listener = l}))
 		lb_udp_listener_watch(l);
 }
 

@@ -131,7 +131,7 @@ int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 	c->forgotten = calloc(LB_UDP_FORGOTTEN_SLOTS, sizeof(*c->forgotten));
 	if (!c->entries || !c->keepers || !c->answers_weights || !c->copied || !c->forgotten)
 		return -ENOMEM;
-	err = -pthread_barrier_init(&c->barrier, NULL, count) ?: udp_make_shards(c, opts, count);
+	err = -pthread_barrier_init(&c->meeting, NULL, count) ?: udp_make_shards(c, opts, count);
 	if (err)
 		return err;
 	home = c->shards[count - 1];
@@ -164,7 +164,7 @@ static void udp_leave_loop(struct lb_udp *u)
 
 void lb_udp_stop(struct lb_udp *u)
 {
-	LB_UDP_HALTED(u);
+	LB_UDP_BARRIER(u);
 
 	lb_udp_listeners_close(u);
 	lb_udp_for_each_shard (s, u)

@@ -55,14 +55,15 @@ void lb_udp_stop(struct lb_udp *u);
 void lb_udp_free(struct lb_udp **u);
 
 /*
- * Makes the other workers wait until lb_udp_go_on(), so that they see several changes as one. The
- * functions that need this do it themselves. Calls may nest. Returns <home>, which may be NULL.
+ * Makes the other workers wait until lb_udp_barrier_end(), so that they see several changes as one.
+ * The functions that need this do it themselves. Calls may nest. Returns <home>, which may be NULL.
  */
-struct lb_udp *lb_udp_halt(struct lb_udp *home);
-void lb_udp_go_on(struct lb_udp **home);
-/* Halts until the end of the block. */
-#define LB_UDP_HALTED(home) \
-	LB_AUTO(lb_udp_go_on) __attribute__((unused)) struct lb_udp *halted_ = lb_udp_halt(home)
+struct lb_udp *lb_udp_barrier_begin(struct lb_udp *home);
+void lb_udp_barrier_end(struct lb_udp **home);
+/* Holds a barrier until the end of the block. */
+#define LB_UDP_BARRIER(home)        \
+	LB_AUTO(lb_udp_barrier_end) \
+	__attribute__((unused)) struct lb_udp *barrier_ = lb_udp_barrier_begin(home)
 
 /* --- listeners -------------------------------------------------------------------------------- */
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Letters between two shards, whose loops take turns in one thread. No datagram is sent. */
+/* Messages between two shards, whose loops take turns in one thread. No datagram is sent. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdlib.h>
@@ -58,19 +58,19 @@ static void iterate(struct lb_udp *u)
 	assert_int_equal(lb_loop_run(u->loop), 0);
 }
 
-/* The port of each letter is its number. */
-static void on_letter(struct lb_udp *u, struct lb_udp_letter *l)
+/* The port of each message is its number. */
+static void on_message(struct lb_udp *u, struct lb_udp_inbox_message *msg)
 {
-	assert_true(l->message.own_port > last);
-	last = l->message.own_port;
+	assert_true(msg->datagrams.own_port > last);
+	last = msg->datagrams.own_port;
 	handled++;
 }
 
 static bool post_answer(uint32_t entry)
 {
-	const struct lb_udp_letter l = {
-		.fn = on_letter, .message.own_port = (uint16_t)(posted + 1), .entry = entry};
-	bool is_posted = lb_udp_post_answer(home, other, &l);
+	const struct lb_udp_inbox_message msg = {
+		.fn = on_message, .datagrams.own_port = (uint16_t)(posted + 1), .entry = entry};
+	bool is_posted = lb_udp_post_answer(home, other, &msg);
 
 	posted += is_posted;
 	return is_posted;
@@ -108,10 +108,10 @@ static void each_iteration_handles_a_slice_of_the_answers(void **state)
 	assert_true(lb_udp_inbox_is_empty(other));
 }
 
-static void a_halt_handles_all_answers(void **state)
+static void a_barrier_handles_all_answers(void **state)
 {
 	flood();
-	LB_UDP_HALTED(home);
+	LB_UDP_BARRIER(home);
 
 	assert_int_equal(handled, posted);
 }
@@ -119,29 +119,30 @@ static void a_halt_handles_all_answers(void **state)
 /* The entry of a question is the index of its rule. */
 static struct lb_rule rules[2];
 
-static void on_question(struct lb_udp *u, struct lb_udp_letter *l)
+static void on_question(struct lb_udp *u, struct lb_udp_inbox_message *msg)
 {
-	if (lb_udp_must_set_aside(u, &rules[l->entry]))
-		assert_true(lb_udp_set_aside(u, &rules[l->entry], l));
+	if (lb_udp_must_set_aside(u, &rules[msg->entry]))
+		assert_true(lb_udp_set_aside(u, &rules[msg->entry], msg));
 	else
-		on_letter(u, l);
+		on_message(u, msg);
 }
 
-static struct lb_udp_letter question(uint32_t rule, uint16_t number)
+static struct lb_udp_inbox_message question(uint32_t rule, uint16_t number)
 {
-	return (struct lb_udp_letter){.fn = on_question, .message.own_port = number, .entry = rule};
+	return (struct lb_udp_inbox_message){
+		.fn = on_question, .datagrams.own_port = number, .entry = rule};
 }
 
 static void post_question(uint32_t rule, uint16_t number)
 {
-	const struct lb_udp_letter l = question(rule, number);
+	const struct lb_udp_inbox_message msg = question(rule, number);
 
-	assert_true(lb_udp_post(home, other, &l));
+	assert_true(lb_udp_post(home, other, &msg));
 }
 
 static void a_held_rule_delays_only_its_own_questions_and_keeps_their_order(void **state)
 {
-	struct lb_udp_letter just_read = question(0, 1001);
+	struct lb_udp_inbox_message just_read = question(0, 1001);
 
 	fill(NULL, 1);
 	for (size_t i = 0; i < 2; i++)
@@ -166,7 +167,7 @@ static void a_held_rule_delays_only_its_own_questions_and_keeps_their_order(void
 	lb_select_hold(rules[0].select);
 	post_question(0, 1003);
 	lb_udp_inbox_run(other);
-	LB_UDP_HALTED(home);
+	LB_UDP_BARRIER(home);
 
 	assert_int_equal(handled, 1003);
 	for (size_t i = 0; i < 2; i++)
@@ -179,7 +180,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		TEST(a_flood_of_answers_stops_neither_listeners_nor_other_flows),
 		TEST(each_iteration_handles_a_slice_of_the_answers),
-		TEST(a_halt_handles_all_answers),
+		TEST(a_barrier_handles_all_answers),
 		TEST(a_held_rule_delays_only_its_own_questions_and_keeps_their_order),
 	};
 

@@ -416,12 +416,12 @@ static void offload_end_answered(struct lb_udp *u, uint32_t entry)
 		lb_udp_end(e, LB_REASON_DONE, 0);
 }
 
-static void offload_on_letter(struct lb_udp *u, struct lb_udp_letter *l)
+static void offload_on_message(struct lb_udp *u, struct lb_udp_inbox_message *msg)
 {
-	offload_end_answered(u, l->entry);
+	offload_end_answered(u, msg->entry);
 }
 
-/* If a letter cannot be posted, the flow's next visit ends it. */
+/* If a message cannot be posted, the flow's next visit ends it. */
 static void offload_on_answered(void *arg, uint32_t entry)
 {
 	struct offload_answered *a = arg;
@@ -434,8 +434,9 @@ static void offload_on_answered(void *arg, uint32_t entry)
 		__builtin_prefetch(&t->flows[entry].side[LB_LEG_BACKEND].bytes, 1);
 		a->entries[a->count++] = entry;
 	} else if (keeper) {
-		(void)lb_udp_post(a->udp, keeper,
-				  &(struct lb_udp_letter){.fn = offload_on_letter, .entry = entry});
+		(void)lb_udp_post(
+			a->udp, keeper,
+			&(struct lb_udp_inbox_message){.fn = offload_on_message, .entry = entry});
 	}
 }
 
