@@ -95,6 +95,7 @@ def test_the_completion_offers_every_command_and_option(words):
 
 def test_the_completion_offers_the_names_of_the_running_daemon(daemon):
     rules = [rule("web", "10.81.0.1:6981", ["10.81.1.2:7981", "localhost:7982"]),
+             rule("$(echo ran)", "10.81.0.1:6983", ["10.81.1.2:7981"]),
              rule("my mail", "10.81.0.1:6982", [{"addr": "10.81.1.2:7983", "name": "mx1"}])]
     with daemon({"acceleration": "relay", "rules": rules}) as d:
         at = f"lbctl --instance {d.instance} "

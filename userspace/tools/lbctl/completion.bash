@@ -4,8 +4,10 @@
 _lbctl_names()
 {
 	# The values of the keys that match $1 in what `lbctl backends` says, one a line.
+	# compgen expands its words, so names that the shell could run or unquote are left out.
 	"${COMP_WORDS[0]}" "${connection[@]}" --json backends "${@:2}" 2>/dev/null |
-		grep -oE "[{,]\"($1)\":\"[^\"]*\"" | sed 's/^[^:]*:"\(.*\)"$/\1/' | sort -u
+		grep -oE "[{,]\"($1)\":\"[^\"]*\"" | sed 's/^[^:]*:"\(.*\)"$/\1/' |
+		grep -v "[\$\`\\'(){}<>;&|]" | sort -u
 }
 
 _lbctl_words()
