@@ -2,6 +2,7 @@
 #
 #   make                 release build (LTO, hardened) into build/
 #   make SAN=1           the same under AddressSanitizer and UBSan, into build/san/
+#   make TSAN=1          the same under ThreadSanitizer, into build/tsan/
 #   make COV=1           an instrumented build that counts executed lines, into build/cov/
 #   make V=1             show every command
 #   make O=DIR           build into DIR
@@ -25,6 +26,8 @@ endif
 
 ifeq ($(SAN),1)
 O := build/san
+else ifeq ($(TSAN),1)
+O := build/tsan
 else ifeq ($(COV),1)
 O := build/cov
 else
@@ -80,6 +83,10 @@ ifeq ($(SAN),1)
 LB_CFLAGS  := -std=gnu11 -g1 -O1 -fno-omit-frame-pointer -fsanitize=address,undefined \
 	-fno-sanitize-recover=undefined $(WARN)
 LB_LDFLAGS := -fsanitize=address,undefined -Wl,--as-needed
+else ifeq ($(TSAN),1)
+# -O0 compiles fastest and keeps every access. Warnings are left to the optimised builds.
+LB_CFLAGS  := -std=gnu11 -g1 -O0 -pipe -fsanitize=thread -w
+LB_LDFLAGS := -fsanitize=thread -Wl,--as-needed
 else ifeq ($(COV),1)
 LB_CFLAGS  := -std=gnu11 -g -O0 --coverage -fprofile-update=atomic $(WARN)
 LB_LDFLAGS := --coverage -Wl,--as-needed
@@ -211,6 +218,10 @@ endef
 
 $(O)/layer4-lb: $(O)/userspace/main.o $(VERSION_OBJ) $(O)/liblb.a
 	$(link)
+ifeq ($(TSAN),1)
+$(O)/layer4-lb: tests/tsan.c
+$(O)/layer4-lb: LDLIBS += -Wl,--wrap=mmap
+endif
 
 .SECONDEXPANSION:
 $(TOOLS): $(O)/%: $(O)/userspace/tools/%/main.o $$(call tool_parts,$$*) $(VERSION_OBJ) $(O)/liblb.a
@@ -321,6 +332,18 @@ soak: ## two tests with all kinds of clients and changes, ten minutes each (SOAK
 	+@$(MAKE) --no-print-directory $(if $(filter 1,$(SAN)),SAN=1) O=$(O) all tests
 	@LB_BUILD=$(O) $(if $(filter 1,$(SAN)),LB_SAN=1) LB_SOAK_SECONDS=$(SOAK) \
 		LB_SOAK_SEED=$(SOAK_SEED) scripts/test --built --e2e -k test_soak -- -s
+
+ROUNDS ?= 1
+.PHONY: races tsan-daemon
+# It takes the BPF programs of the usual build.
+tsan-daemon: $(BPF_SKEL)
+	+@$(MAKE) --no-print-directory TSAN=1 O=$(O)/tsan BPF_SKEL= CPPFLAGS=-I$(O)/bpf \
+		$(O)/tsan/layer4-lb
+races: ## test the daemon under ThreadSanitizer, with traffic and changes (ROUNDS=N)
+	@scripts/install-deps --test
+	+@$(MAKE) --no-print-directory O=$(O) tsan-daemon $(O)/lbctl $(O)/tests/e2e/peer
+	@LB_BUILD=$(O) LB_PROGRAM=$(abspath $(O))/tsan/layer4-lb LB_ROUNDS=$(ROUNDS) \
+		scripts/test --built --san --e2e -- -o python_files=races.py
 
 COVERAGE_FLOOR ?= 52
 .PHONY: coverage

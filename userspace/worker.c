@@ -285,7 +285,8 @@ static void worker_on_stalled_look(struct lb_timer *t)
  */
 static void worker_leave_files(const struct lb_worker *w)
 {
-#ifndef __SANITIZE_ADDRESS__ /* AddressSanitizer reads the program's file for its reports */
+/* The sanitizers read the program's file for their reports. */
+#if !defined(__SANITIZE_ADDRESS__) && !defined(__SANITIZE_THREAD__)
 	int err = lb_landlock_no_files();
 
 	if (err && !w->opts.index)
