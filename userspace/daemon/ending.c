@@ -88,8 +88,8 @@ static bool ending_stands_by(const struct lb_run *r)
  */
 static bool ending_owes_answer(const struct lb_service *s)
 {
-	return s->admin &&
-	       (s->left_ms ? lb_admin_is_answering(s->admin) : lb_admin_is_changing(s->admin));
+	return s->admin && (lb_service_is_former(s) ? lb_admin_is_answering(s->admin)
+						    : lb_admin_is_changing(s->admin));
 }
 
 /* Whether a daemon that has had no work since <idle_ms> must not end yet. */
@@ -105,8 +105,14 @@ static bool ending_is_needed(const struct lb_run *r, uint64_t idle_ms)
 	if (ending_owes_answer(s) && lb_clock_ms() - idle_ms <= ANSWERS_MS)
 		return true;
 	/* The service manager takes the end of its main process for that of the whole service. */
-	return !s->left_ms && lb_notify_is_heard() && lb_instance_has_former(s->instance) &&
+	return !lb_service_is_former(s) && lb_notify_is_heard() &&
+	       lb_instance_has_former(s->instance) &&
 	       lb_clock_ms() < lb_stop_deadline(s) + FORMER_MS;
+}
+
+static bool ending_withdraws(const struct lb_service *s)
+{
+	return lb_service_state(s).stop == LB_STOP_WITHDRAWING;
 }
 
 /* Waits for the next step of a drain. Returns false when a signal ends the drain. */
@@ -120,7 +126,8 @@ static bool ending_pause(struct lb_run *r)
 	/* systemd sends its signal to a daemon that became the main process during ExecStop=. */
 	if (!lb_run_is_stop(sig) || (sig == LB_RESTART_SIGNAL && r->told))
 		return true;
-	if (r->leaves && !r->service->released && lb_stop_hand_over_to_heir(r->service))
+	if (ending_withdraws(r->service) && lb_service_state(r->service).role == LB_ROLE_OWNER &&
+	    lb_stop_hand_over_to_heir(r->service))
 		return false;
 	if (r->told) {
 		lb_info("second signal: cutting %s",
@@ -128,8 +135,7 @@ static bool ending_pause(struct lb_run *r)
 		return false;
 	}
 	r->told = sig;
-	(void)lb_stop_announce(r->service);
-	lb_stop_drain(r->service);
+	lb_stop_step(r->service, LB_ON_DRAIN);
 	return true;
 }
 
@@ -144,16 +150,16 @@ static bool ending_goes_on(const struct lb_run *r, bool has_work, uint64_t *idle
  * Takes a step in leaving the cluster, and begins the drain when that is over. Returns false if the
  * last flows stay for the heir, so that there is nothing to drain.
  */
-static bool ending_withdraws_or_drains(struct lb_run *r)
+static bool ending_withdraws_or_drains(struct lb_service *s)
 {
-	struct lb_service *s = r->service;
+	enum lb_role role = lb_service_state(s).role;
 
-	if (!r->leaves || (!s->left_ms && (s->released || lb_withdraw_holds_stop(s->withdrawal))))
+	if (!ending_withdraws(s) || role == LB_ROLE_FROZEN ||
+	    (role == LB_ROLE_OWNER && lb_withdraw_holds_stop(s->withdrawal)))
 		return true;
-	r->leaves = false;
-	if (!s->left_ms && lb_stop_hand_over_to_heir(s))
+	if (role == LB_ROLE_OWNER && lb_stop_hand_over_to_heir(s))
 		return false;
-	lb_stop_drain(s);
+	lb_stop_step(s, LB_ON_DRAIN);
 	return true;
 }
 
@@ -167,12 +173,11 @@ static void ending_drain(struct lb_run *r)
 	/* Without a run directory, the next daemon could neither take over nor wait for this. */
 	if (r->stands_in && lb_instance_state(r->instance) == LB_INSTANCE_STOPPED)
 		return;
-	if (r->told == SIGUSR2 && !service->left_ms && lb_stop_hand_over(service))
+	if (r->told == SIGUSR2 && !lb_service_is_former(service) && lb_stop_hand_over(service))
 		return;
-	r->leaves = r->told && lb_stop_withdraw(service);
-	if (r->told && !r->leaves)
-		lb_stop_drain(service);
-	lb_info("%s: %s", r->leaves ? "leaving the cluster" : "draining",
+	if (r->told)
+		lb_stop_step(service, lb_service_is_former(service) ? LB_ON_DRAIN : LB_ON_WITHDRAW);
+	lb_info("%s: %s", ending_withdraws(service) ? "leaving the cluster" : "draining",
 		LB_COUNTED(lb_service_flows(service), "flow"));
 	do {
 		r->starts_again =
@@ -181,9 +186,10 @@ static void ending_drain(struct lb_run *r)
 			lb_warn("the daemon that has taken over ends, so this one starts again");
 			return;
 		}
-		if (!service->stop_ms && !service->shares && ending_successor_stops(r))
-			lb_stop_drain(service);
-		if (service->left_ms)
+		if (!lb_service_state(service).stop && !service->shares &&
+		    ending_successor_stops(r))
+			lb_stop_step(service, LB_ON_DRAIN);
+		if (lb_service_is_former(service))
 			ending_follow_log(service, &log);
 		ending_notify_draining(r, &tell_ms);
 		if (r->before)
@@ -193,8 +199,10 @@ static void ending_drain(struct lb_run *r)
 		moving = lb_takeover_offer_move(r->offer);
 		(void)lb_watchdog_look(&r->watchdog, service, lb_clock_ms());
 		(void)lb_log_flush();
-	} while (ending_pause(r) && ending_withdraws_or_drains(r) &&
-		 ending_goes_on(r, r->leaves || moving || lb_stop_drain_step(service) || wanted,
+	} while (ending_pause(r) && ending_withdraws_or_drains(service) &&
+		 ending_goes_on(r,
+				ending_withdraws(service) || moving ||
+					lb_stop_drain_step(service) || wanted,
 				&idle_ms));
 }
 
@@ -214,7 +222,7 @@ bool lb_run_stop(struct lb_run *r)
 	 * closes.
 	 */
 	lb_takeover_offer_cancel(r->offer, "this one is told to stop");
-	if (!r->service->left_ms && lb_restart_is_coming())
+	if (!lb_service_is_former(r->service) && lb_restart_is_coming())
 		lb_restart_keep_listeners(r->service);
 	ending_drain(r);
 	/* The next daemon gets the final counters. */

@@ -140,8 +140,9 @@ static void run_look_at_file(struct lb_run *r)
  */
 static bool run_end_soon(struct lb_run *r, int sig)
 {
-	uint64_t delay_ms = lb_stop_announce(r->service);
+	uint64_t delay_ms = r->service->config->shutdown_delay_ms;
 
+	lb_stop_step(r->service, LB_ON_ANNOUNCE);
 	r->told = sig;
 	if (r->end_ms || !delay_ms)
 		return true;

@@ -1,13 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * The main thread, from the moment a service is ready until it has ended. It waits for signals, for
- * changes of the file, and for daemons that take over.
- *
- *   serving --told to stop--> announced --shutdown_delay_ms--> draining --> stopped
- *      |                                                          ^
- *      +--another daemon has taken over---------------------------+
- *
- * A node with an heir leaves its cluster in place of the drain, and serves clients until it has.
+ * changes of the file, and for daemons that take over. service/process.h has its states.
  */
 #ifndef LB_DAEMON_RUN_H
 #define LB_DAEMON_RUN_H
@@ -45,7 +39,6 @@ struct lb_run {
 	int told;          /* the signal that has told the daemon to stop; 0: none has */
 	uint64_t met_ms;   /* when a stand-in last had the previous or the next daemon beside it */
 	bool starts_again; /* the successor has ended, and this process has to serve again */
-	bool leaves;       /* the stop waits for the heir: see service/withdraw.h */
 	uint64_t came_ms;  /* when the last flow of the previous daemon came */
 	struct lb_takeover_offer *offer;
 	struct lb_path_watch *paths;

@@ -144,7 +144,7 @@ static int start_open_parts(struct start *start)
 	LB_AUTO_CLOSE int udp_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_UDP_TABLE);
 	struct lb_opening *o = &start->parts;
 
-	o->takeover = start->s->takes_over = start->takeover;
+	o->takeover = start->takeover;
 	o->pins_root_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_PINS_ROOT);
 	o->pins_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_PINS);
 	o->grafts_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_GRAFTS);
@@ -406,7 +406,7 @@ static int start_commit(struct start *start)
 	if (err)
 		return err;
 	lb_takeover_read_state(start->takeover, s, false);
-	__atomic_store_n(&s->replaces, true, __ATOMIC_RELEASE);
+	lb_service_step(s, LB_ON_COMMIT);
 	/* The first client of the admin socket must learn that flows are still to come. */
 	before = lb_takeover_report(start->takeover);
 	lb_service_set_predecessor(s, &before);
@@ -661,6 +661,8 @@ int lb_start(struct lb_service **ret, const struct lb_config *config, struct lb_
 	err = lb_xdp_new(&s->xdp) ?: lb_edit_queue_new(&s->edit_queue) ?: start_lock(&start);
 	if (!err && s->shares)
 		err = start_share(&start, opts);
+	if (start.takeover)
+		lb_service_step(s, LB_ON_TAKE_OVER);
 	if (!err)
 		err = start_open_changes(&start) ?: start_bring_up(&start, opts->listen_fds);
 	/* A worker cuts its flows when it stops. Those of an earlier daemon have to go on. */
@@ -668,7 +670,7 @@ int lb_start(struct lb_service **ret, const struct lb_config *config, struct lb_
 		lb_part_graft.release(s);
 	if (err)
 		return err;
-	__atomic_store_n(&s->up, true, __ATOMIC_RELEASE);
+	lb_service_step(s, LB_ON_UP);
 	lb_copies_serve(s->copies);
 	/* Probes have waited in the backlogs, so none of them finds a daemon that is starting. */
 	lb_health_ports_settle(s);

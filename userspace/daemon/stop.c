@@ -39,23 +39,8 @@
 /* Time for flows with sockets in lb_stop_hand_over(). New clients are refused meanwhile. */
 #define HAND_OVER_MS 500u
 
-uint64_t lb_stop_announce(struct lb_service *s)
-{
-	__atomic_store_n(&s->leaving, true, __ATOMIC_RELAXED);
-	if (!s->left_ms)
-		lb_rendezvous_set_stopping(s->rendezvous, true);
-	/* The daemon beside this one takes the metrics address, and says that it is ready. */
-	if (s->shares) {
-		lb_exporter_close(&s->exporter);
-		lb_health_ports_close(s);
-	}
-	s->exporter_waits = false;
-	return s->config->shutdown_delay_ms;
-}
-
 static void stop_accepting(struct lb_service *s)
 {
-	__atomic_store_n(&s->draining, true, __ATOMIC_RELAXED);
 	/*
 	 * This comes before the listeners close: a new daemon that finds them closed can read the
 	 * reason.
@@ -72,23 +57,32 @@ static void stop_accepting(struct lb_service *s)
 	lb_health_ports_close(s);
 }
 
-bool lb_stop_withdraw(struct lb_service *s)
+void lb_stop_step(struct lb_service *s, enum lb_process_event event)
 {
-	if (s->stop_ms || s->left_ms)
-		return false;
-	s->stop_ms = lb_clock_ms();
-	/* Former daemons learn from this that their flows have to end too. */
-	lb_instance_set_state(s->instance, LB_INSTANCE_DRAINS);
-	return lb_withdraw_begin_stop(s->withdrawal);
-}
+	unsigned int actions = lb_service_step(s, event);
 
-void lb_stop_drain(struct lb_service *s)
-{
-	s->stop_ms = s->stop_ms ?: lb_clock_ms();
-	if (s->left_ms || s->draining)
-		return;
-	stop_accepting(s);
-	lb_drains_all(lb_backends_drains(s->backends));
+	if (actions & LB_DO_VACATE)
+		lb_rendezvous_set_stopping(s->rendezvous, true);
+	if (actions & LB_DO_WITHDRAW) {
+		/* Former daemons learn from this that their flows have to end too. */
+		lb_instance_set_state(s->instance, LB_INSTANCE_DRAINS);
+		if (!lb_withdraw_begin_stop(s->withdrawal))
+			actions = lb_service_step(s, LB_ON_DRAIN);
+	}
+	if (actions & LB_DO_DRAIN) {
+		stop_accepting(s);
+		lb_drains_all(lb_backends_drains(s->backends));
+	}
+	if (actions & LB_DO_QUIT) {
+		lb_release_listeners(s, NULL, 0);
+		lb_nat_service_close_path(s->nat_service);
+	}
+	/* The daemon beside this one takes the metrics address, and says that it is ready. */
+	if (s->shares) {
+		lb_exporter_close(&s->exporter);
+		lb_health_ports_close(s);
+	}
+	s->exporter_waits = false;
 }
 
 uint64_t lb_stop_deadline(const struct lb_service *s)
@@ -103,11 +97,13 @@ uint64_t lb_stop_deadline(const struct lb_service *s)
 
 uint64_t lb_stop_drain_step(struct lb_service *s)
 {
+	const struct lb_process now = lb_service_state(s);
+
 	/* After a takeover, idle flows have had their chance to move by now. */
-	if (s->left_ms && s->stop_ms)
+	if (now.role == LB_ROLE_FORMER && now.stop >= LB_STOP_WITHDRAWING)
 		lb_drains_all(lb_backends_drains(s->backends));
 	/* While another daemon may be about to take over the grafts, they cannot be cut. */
-	for (size_t r = 0; r < s->rules_count && (s->left_ms || !s->released); r++) {
+	for (size_t r = 0; r < s->rules_count && now.role != LB_ROLE_FROZEN; r++) {
 		if (!s->rules[r].config || s->states[r].cut ||
 		    lb_clock_ms() < lb_service_cut_ms(s, &s->rules[r]))
 			continue;
@@ -129,9 +125,7 @@ static bool stop_prepare_hand_over(struct lb_service *s)
 		lb_warn("no flows can stay in the kernel without BPF pins, so they drain");
 		return false;
 	}
-	__atomic_store_n(&s->draining, true, __ATOMIC_RELAXED);
-	lb_release_listeners(s, NULL, 0);
-	lb_nat_service_close_path(s->nat_service);
+	lb_stop_step(s, LB_ON_QUIT);
 	return true;
 }
 
@@ -170,11 +164,14 @@ bool lb_stop_hand_over(struct lb_service *s)
 
 void lb_stop_halt(struct lb_service *s)
 {
+	if (lb_service_state(s).stop == LB_STOP_HALTED)
+		return;
 	lb_admin_close(&s->admin);
 	lb_parts_halt(s);
 	lb_backends_stop(s->backends);
 	if (s->workers)
 		lb_workers_stop(s->workers, s->workers_count);
+	lb_service_step(s, LB_ON_HALTED);
 }
 
 void lb_stop_free(struct lb_service **ps)
@@ -207,11 +204,11 @@ void lb_stop_free(struct lb_service **ps)
 	lb_buckets_free(&s->buckets);
 	lb_port_pool_free(&s->ports);
 	/* The stop of the service waits for a former daemon, and so for its last lines. */
-	if (s->left_ms)
+	if (lb_service_is_former(s))
 		lb_access_log_close(&s->access_log);
 	lb_instance_unlock(&s->instance);
 	lb_place_release(&s->place);
-	lb_rendezvous_close(&s->rendezvous, s->up && !s->left_ms);
+	lb_rendezvous_close(&s->rendezvous, lb_service_is_up(s) && !lb_service_is_former(s));
 	/* A slow reader may hold this up, and the next daemon need not wait for that. */
 	lb_access_log_close(&s->access_log);
 	lb_config_ref_put(&s->source);

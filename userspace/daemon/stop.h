@@ -11,20 +11,20 @@
 #include <stdint.h>
 
 #include "flow/account/account.h"
+#include "service/process.h"
 
 struct lb_service;
 
 /*
- * Announces that the service will drain soon: lb_service_is_ready() returns false from now on, and
- * new clients are still accepted. Returns shutdown_delay_ms, the time after which the drain is to
- * begin.
+ * Takes a step of the stop. A second call with the same event does nothing.
+ *
+ *   ANNOUNCE  lb_service_is_ready() returns false from now on, and new clients are still accepted.
+ *   WITHDRAW  Begins the drain time. A node with an heir serves while lb_withdraw_holds_stop(), and
+ *             lb_stop_hand_over_to_heir() or DRAIN follows. Any other node drains at once.
+ *   DRAIN     Stops accepting. Flows go on, but idle ones are closed (failover/drain.h). A daemon
+ *             that is started as this instance may take over.
  */
-uint64_t lb_stop_announce(struct lb_service *s);
-/*
- * Begins the drain time. Returns true if the node has an heir: it then goes on serving while
- * lb_withdraw_holds_stop(), and lb_stop_hand_over_to_heir() or lb_stop_drain() follows.
- */
-bool lb_stop_withdraw(struct lb_service *s);
+void lb_stop_step(struct lb_service *s, enum lb_process_event event);
 /*
  * Replaces the drain if the heir may still take flows. These stay in the kernel as after
  * lb_stop_hand_over(), and all others end. False: there are none or they cannot stay, and nothing
@@ -32,12 +32,7 @@ bool lb_stop_withdraw(struct lb_service *s);
  */
 bool lb_stop_hand_over_to_heir(struct lb_service *s);
 /*
- * Stops accepting. Flows go on, but idle ones are closed (failover/drain.h). A daemon that is
- * started as this instance may take over. A second call does nothing.
- */
-void lb_stop_drain(struct lb_service *s);
-/*
- * To be called repeatedly after lb_stop_drain() or a takeover: cuts the flows of rules whose time
+ * To be called repeatedly after LB_ON_DRAIN or a takeover: cuts the flows of rules whose time
  * is over. Returns the number of flows that are left.
  */
 uint64_t lb_stop_drain_step(struct lb_service *s);

@@ -56,8 +56,8 @@ static int health_ports_add(struct lb_service *s, const struct lb_addr *addr,
 int lb_health_ports_prepare(struct lb_service *s, const struct lb_config *config,
 			    struct lb_listen_fds *handed)
 {
-	/* The daemon has left its ports to the one beside it: see lb_stop_announce(). */
-	if (s->shares && s->leaving)
+	/* The daemon has left its ports to the one beside it: see lb_stop_step(). */
+	if (s->shares && lb_service_state(s).stop)
 		return 0;
 	for (size_t p = 0; p < config->health_ports_count; p++)
 		for (size_t i = 0; i < config->health_ports[p].listen_count; i++) {

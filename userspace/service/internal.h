@@ -11,6 +11,7 @@
 #include "loop/thread.h"
 #include "service/health_ports.h"
 #include "service/place.h"
+#include "service/process.h"
 #include "service/service.h"
 #include "tcp/nat/nat.h"
 
@@ -102,7 +103,6 @@ struct lb_service {
 	struct lb_steer *steer;           /* NULL: no configuration has had `source: client` */
 	struct lb_ranges_service *ranges; /* NULL: no rule has a wide range of ports */
 	struct lb_udp_store *udp_store;   /* NULL: no configuration has had a UDP rule */
-	bool udp_finished;                /* the stop has waited for the last answers */
 	struct lb_flow_limits limits;
 	struct lb_tls_secrets *secrets;
 	struct lb_access_log *access_log;       /* NULL: there is no access log */
@@ -147,16 +147,12 @@ struct lb_service {
 
 	/* --- the state of the process --- */
 	uint64_t start_ms;
-	bool up;       /* atomic: the service has come up */
-	bool replaces; /* atomic: it has committed a takeover, which is a moment before <up> */
-	bool leaving;  /* atomic: the service will drain soon */
-	bool draining; /* atomic: the service drains */
+	struct lb_process process; /* atomic: see lb_service_state() */
 	/* When the drain of a stop began, and when the flows were left to the next daemon; or 0. */
-	uint64_t stop_ms, left_ms;
+	uint64_t stop_ms, handed_over_ms;
 	uint64_t settled_until_ms; /* atomic: see lb_ready_assume_settled() */
 
 	/* --- the daemon that this one has taken over from --- */
-	bool takes_over; /* there is one, or was */
 	/*
 	 * Counters of the previous daemon, by index of the rule, under <lock>; NULL: there was no
 	 * such daemon.
@@ -169,7 +165,6 @@ struct lb_service {
 
 	/* --- the daemon that takes over from this one --- */
 	struct lb_service_self self;
-	bool released;       /* grafts, pins and links are released: lb_parts_release() */
 	pid_t successor;     /* atomic: the process that has taken over; 0: none has */
 	uint64_t transit_ms; /* atomic: see lb_service_transit_ms() */
 	bool commit_claimed; /* atomic: set by lb_service_claim_commit() */
@@ -181,13 +176,28 @@ struct lb_service {
 	uint32_t failures; /* atomic: how many takeovers have failed */
 };
 
+/* Changes the state of the process, and returns the actions of that step. Main thread. */
+unsigned int lb_service_step(struct lb_service *s, enum lb_process_event event);
+/* Any thread. */
+struct lb_process lb_service_state(const struct lb_service *s);
+
+static inline bool lb_service_is_up(const struct lb_service *s)
+{
+	return lb_service_state(s).role >= LB_ROLE_OWNER;
+}
+
+static inline bool lb_service_is_former(const struct lb_service *s)
+{
+	return lb_service_state(s).role == LB_ROLE_FORMER;
+}
+
 /* Sets limits.fds from the configuration, and from the descriptors that are open now. */
 void lb_service_set_limits(struct lb_service *s);
 
 /* Whether the kernel's flows outlive this daemon: after a takeover, or a start that has failed. */
 static inline bool lb_service_keeps_flows(const struct lb_service *s)
 {
-	return s->left_ms || (!s->up && s->graft_report.adopted);
+	return lb_service_is_former(s) || (!lb_service_is_up(s) && s->graft_report.adopted);
 }
 
 #endif

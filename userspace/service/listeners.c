@@ -84,7 +84,7 @@ static int listen_open_first(const struct listening *l)
 	if (beside < 0)
 		return beside;
 	fd = lb_rule_open_listener(l->at.config, l->at.addr, !beside);
-	if (fd == -EADDRINUSE && beside && !l->takeover && !l->s->up)
+	if (fd == -EADDRINUSE && beside && !l->takeover && !lb_service_is_up(l->s))
 		lb_info("a listener cannot share its port with a socket of another user: if "
 			"systemd hands in one of them, it has to hand in both, with ReusePort=yes");
 	if (fd >= 0)
@@ -145,7 +145,7 @@ static void listen_log_refused(const struct listening *l)
 	char addr[LB_ADDR_STR_MAX];
 
 	lb_addr_format(l->at.addr, addr);
-	if (l->s->up)
+	if (lb_service_is_up(l->s))
 		lb_err("reload: rule %s: cannot listen on %s: %s", name, addr, why);
 	else if (l->err == -EAFNOSUPPORT)
 		lb_err("rule %s: the listener handed in for %s takes IPv4 clients too: it has to "
@@ -285,7 +285,7 @@ static int listen_open_all(struct listening l, struct lb_bound *bound)
 
 	l.bound = bound;
 	l.wanted = protocol == IPPROTO_TCP ? &l.pending->tcp : &l.pending->udp;
-	if (!l.s->up)
+	if (!lb_service_is_up(l.s))
 		lb_listen_fds_visit(l.handed, protocol, lb_bound_add, bound);
 	else if (protocol == IPPROTO_TCP)
 		lb_workers_do(l.s->workers, 1, listen_list_sockets, bound);

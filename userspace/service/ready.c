@@ -120,10 +120,7 @@ void lb_ready_assume_settled(struct lb_service *s)
 static int ready_check_daemon(struct lb_service *s, char *why)
 {
 	/* Clients wait in the backlogs while a daemon that has taken over ends its start. */
-	bool replaces = __atomic_load_n(&s->replaces, __ATOMIC_ACQUIRE) &&
-			!__atomic_load_n(&s->up, __ATOMIC_ACQUIRE);
-
-	if (!replaces && !lb_service_is_ready(s))
+	if (lb_service_state(s).role != LB_ROLE_COMMITTED && !lb_service_is_ready(s))
 		return ready_refuse(why, "not ready: the daemon is starting, or was told to stop");
 	if (lb_withdraw_phase(s->withdrawal))
 		return ready_refuse(why, "not ready: this node leaves; `lbctl rejoin` undoes that");

@@ -17,6 +17,7 @@
 #include "flow/visit.h"
 #include "rule/limits/rule_limit.h"
 #include "service/internal.h"
+#include "service/parts/part.h"
 #include "service/parts/udp.h"
 #include "tcp/nat/backends.h"
 #include "tcp/nat/flows.h"
@@ -60,6 +61,39 @@ void lb_service_set_limits(struct lb_service *s)
 	}
 	needs.checks += s->config->health_ports_count ? LB_HEALTH_PORT_CLIENTS_MAX : 0;
 	lb_fd_budget_set(&s->limits.fds, lb_fds_raise_limit(), lb_fds_open(), &needs);
+}
+
+/* --- the state of the process ----------------------------------------------------------------- */
+
+struct lb_process lb_service_state(const struct lb_service *s)
+{
+	struct lb_process now;
+
+	__atomic_load(&s->process, &now, __ATOMIC_ACQUIRE);
+	return now;
+}
+
+unsigned int lb_service_step(struct lb_service *s, enum lb_process_event event)
+{
+	struct lb_process_step step = lb_process_step(s->process, event);
+
+	if (step.actions & LB_DO_TIME_STOP)
+		s->stop_ms = lb_clock_ms();
+	if (step.actions & LB_DO_TIME_UPGRADE)
+		s->handed_over_ms = lb_clock_ms();
+	/* Other threads must see the role OWNER only while the parts hold their programs. */
+	if (step.actions & LB_DO_RECLAIM)
+		lb_parts_reclaim(s);
+	__atomic_store(&s->process, &step.next, __ATOMIC_RELEASE);
+	if (step.actions & LB_DO_RECLAIM)
+		lb_parts_serve(s);
+	if (step.actions & LB_DO_RELEASE) {
+		/* The thread `host` may still be attaching programs, as for the old role. */
+		lb_thread_pause(&s->host);
+		lb_thread_resume(&s->host);
+		lb_parts_release(s);
+	}
+	return step.actions;
 }
 
 /* --- state that others read ------------------------------------------------------------------- */
@@ -143,15 +177,14 @@ bool lb_service_is_gone(const struct lb_service *s, size_t rule)
 
 bool lb_service_is_draining(const struct lb_service *s)
 {
-	return __atomic_load_n(&s->draining, __ATOMIC_RELAXED);
+	return lb_service_is_former(s) || lb_service_state(s).stop >= LB_STOP_DRAINING;
 }
 
 bool lb_service_is_ready(const struct lb_service *s)
 {
 	/* A daemon that stands by is ready, because its successor serves the same addresses. */
-	return __atomic_load_n(&s->up, __ATOMIC_RELAXED) &&
-	       !__atomic_load_n(&s->leaving, __ATOMIC_RELAXED) &&
-	       (!lb_service_is_draining(s) || s->shares);
+	return lb_service_is_up(s) && !lb_service_state(s).stop &&
+	       (!lb_service_is_former(s) || s->shares);
 }
 
 uint64_t lb_service_silent_ms(struct lb_service *s)
@@ -159,8 +192,7 @@ uint64_t lb_service_silent_ms(struct lb_service *s)
 	uint64_t now = lb_clock_ms(), most = 0;
 
 	/* The workers may not run before the service has come up. */
-	for (uint32_t i = 0; __atomic_load_n(&s->up, __ATOMIC_ACQUIRE) && i < s->workers_count;
-	     i++) {
+	for (uint32_t i = 0; lb_service_is_up(s) && i < s->workers_count; i++) {
 		uint64_t ms = lb_worker_silent_ms(s->workers[i], now);
 
 		most = ms > most ? ms : most;
@@ -363,7 +395,7 @@ uint64_t lb_service_cut_ms(const struct lb_service *s, const struct lb_rule *rul
 	uint64_t upgrade_ms = t->upgrade_drain_ms ?: t->drain_ms;
 
 	return MIN(s->stop_ms ? s->stop_ms + t->drain_ms : UINT64_MAX,
-		   s->left_ms ? s->left_ms + upgrade_ms : UINT64_MAX);
+		   s->handed_over_ms ? s->handed_over_ms + upgrade_ms : UINT64_MAX);
 }
 
 /* --- another daemon takes over ---------------------------------------------------------------- */

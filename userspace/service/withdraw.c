@@ -383,7 +383,7 @@ int lb_withdraw_look(struct lb_withdrawal *w)
 	if (now_ms < w->step_ms)
 		return (int)(w->step_ms - now_ms);
 	/* The flows belong to a daemon that is taking over. */
-	if (!w->service->released)
+	if (lb_service_state(w->service).role == LB_ROLE_OWNER)
 		withdraw_step(w, now_ms);
 	w->step_ms = lb_clock_ms() + STEP_MS;
 	return STEP_MS;
@@ -573,7 +573,7 @@ json_t *lb_withdraw_export(struct lb_withdrawal *w)
 	lb_withdraw_report(w, &r);
 	return json_pack("{s:b,s:i,s:I,s:I,s:b,s:I,s:I}", "tracked",
 			 withdraw_is_tracked(w, lb_clock_ms()), "phase",
-			 w->service->stop_ms ? LB_WITHDRAW_NONE : (int)r.phase, "since_ms",
+			 w->plan.stops ? LB_WITHDRAW_NONE : (int)r.phase, "since_ms",
 			 (json_int_t)r.since_ms, "cut_in_ms",
 			 r.cut_in_ms < LB_DRAIN_OPEN ? (json_int_t)r.cut_in_ms : -1, "never",
 			 r.cut_in_ms == LB_DRAIN_NEVER, "closed", (json_int_t)r.closed, "cut",

@@ -61,8 +61,8 @@ int lb_withdraw_fd(const struct lb_withdrawal *w);
 int lb_withdraw_look(struct lb_withdrawal *w);
 
 /*
- * The daemon stops, and s->stop_ms is set. Returns whether it leaves first. Without an heir, the
- * usual drain does all that can be done.
+ * The daemon stops, and its drain time runs. Returns whether it withdraws first. Without an heir,
+ * the usual drain does all that can be done.
  */
 bool lb_withdraw_begin_stop(struct lb_withdrawal *w);
 /* Takes a step if one is due. Returns whether the stop has to wait for another one. */

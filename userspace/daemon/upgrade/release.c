@@ -8,7 +8,6 @@
 #include "admin/exporter.h"
 #include "backend/failover/backends.h"
 #include "base/cleanup.h"
-#include "base/clock.h"
 #include "daemon/upgrade/udp.h"
 #include "daemon/upgrade/wire.h"
 #include "service/cluster.h"
@@ -26,7 +25,7 @@ void lb_release_begin(struct lb_service *s)
 {
 	/* Waits for a reset that is under way: its later slices could not cut in a lent table. */
 	lb_backends_call(s->backends, release_do_nothing, NULL);
-	lb_parts_release(s);
+	lb_service_step(s, LB_ON_FREEZE);
 }
 
 void lb_release_undo(struct lb_service *s)
@@ -35,10 +34,7 @@ void lb_release_undo(struct lb_service *s)
 		lb_admin_stay(s->admin);
 	if (s->exporter)
 		lb_exporter_resume(s->exporter);
-	if (!s->released)
-		return;
-	lb_parts_reclaim(s);
-	lb_parts_serve(s);
+	lb_service_step(s, LB_ON_THAW);
 }
 
 struct kept {
@@ -71,7 +67,7 @@ void lb_release_listeners(struct lb_service *s, const struct lb_addr *keeps, siz
 void lb_release_to_kernel(struct lb_service *s)
 {
 	lb_release_begin(s);
-	s->left_ms = lb_clock_ms();
+	lb_service_step(s, LB_ON_HAND_OVER);
 	lb_takeover_udp_pause(s, true);
 	lb_takeover_udp_hand_over(s, true);
 	lb_parts_hand_over(s);
@@ -98,9 +94,8 @@ void lb_release_prepare_finish(struct lb_service *s)
 void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_takeover_taken *taken,
 		       const struct lb_addr *keeps, size_t keeps_count)
 {
-	s->left_ms = lb_clock_ms();
 	__atomic_store_n(&s->successor, successor, __ATOMIC_RELEASE);
-	__atomic_store_n(&s->draining, true, __ATOMIC_RELAXED);
+	lb_service_step(s, LB_ON_HAND_OVER);
 	/* Do this first, so that new clients of the admin socket reach the other daemon. */
 	if (s->admin && !s->shares) {
 		lb_admin_share(s->admin, taken->has[LB_TAKEOVER_ADMIN]);

@@ -93,7 +93,7 @@ static bool waiters_is_overdue(const struct lb_takeover_waiters *w, const struct
 {
 	uint64_t cut_ms =
 		MIN(lb_service_cut_ms(w->s, s->rule), lb_service_cut_ms(w->s, s->served_by));
-	uint64_t waited_ms = w->now_ms - w->s->left_ms;
+	uint64_t waited_ms = w->now_ms - w->s->handed_over_ms;
 
 	return waited_ms >= OVERDUE_MS || w->now_ms + waited_ms >= MIN(cut_ms, s->wait_until_ms);
 }

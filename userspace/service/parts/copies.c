@@ -19,7 +19,7 @@ static uint8_t copies_part_adopted(const struct lb_service *s)
 {
 	bool has_udp = s->udp_store && !s->udp_store->is_draft;
 
-	if (s->takes_over)
+	if (lb_service_state(s).role == LB_ROLE_TAKING_OVER)
 		return UINT8_MAX;
 	return (uint8_t)(s->graft_report.adopted << LB_COPY_TCP | has_udp << LB_COPY_UDP);
 }
@@ -48,7 +48,7 @@ static int copies_part_cluster_ready(struct lb_service *s)
 				     .watch = &s->watch,
 				     .passing = s->passing,
 				     .stores = &s->limits.stores,
-				     .takeover = s->takes_over,
+				     .takeover = lb_service_state(s).role == LB_ROLE_TAKING_OVER,
 				     .adopted = copies_part_adopted(s),
 				     .inherited = copies_part_inherited,
 				     .arg = s,
@@ -67,7 +67,7 @@ static int copies_part_cluster_ready(struct lb_service *s)
 /* A start adopts the UDP flows after this step, and calls lb_copies_serve() at its end. */
 static void copies_part_serve(struct lb_service *s)
 {
-	if (s->up)
+	if (lb_service_is_up(s))
 		lb_copies_serve(s->copies);
 }
 

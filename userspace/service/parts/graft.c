@@ -111,7 +111,7 @@ static int graft_part_open(struct lb_service *s, struct lb_opening *o)
 
 static void graft_part_host_changed(struct lb_service *s)
 {
-	if (s->grafts && !s->released)
+	if (s->grafts && !lb_grafts_are_lent(s->grafts))
 		s->grafts->last_changes = lb_graft_table_follow(s->graft_table);
 }
 
@@ -126,23 +126,23 @@ static void graft_part_take(struct lb_worker *w, uint32_t index, void *arg)
 }
 
 /*
- * With <away>, sessions do not become grafts any more, and then the workers let go of their
- * flow tables. Without <away>, they take the tables again, and sessions may become grafts.
+ * Follows lb_grafts_lend(), which decides whether sessions may become grafts. With <away>, the
+ * workers let go of their flow tables. Without <away>, they take the tables again.
  */
 static void graft_part_move(struct lb_service *s, bool away)
 {
-	lb_grafts_lend(s->grafts, away);
 	lb_workers_sync(s->workers, s->workers_count);
 	lb_workers_do(s->workers, s->workers_count, away ? graft_part_lend : graft_part_take, NULL);
 }
 
 static void graft_part_release(struct lb_service *s)
 {
+	if (!s->grafts)
+		return;
 	lb_thread_pause(&s->host);
-	s->released = true;
+	lb_grafts_lend(s->grafts, true);
 	lb_thread_resume(&s->host);
-	if (s->grafts)
-		graft_part_move(s, true);
+	graft_part_move(s, true);
 }
 
 static void graft_part_reclaim(struct lb_service *s)
@@ -159,14 +159,13 @@ static void graft_part_reclaim(struct lb_service *s)
 /* The flow table returns when nat has reclaimed its programs. It catches up with the host then. */
 static void graft_part_serve(struct lb_service *s)
 {
-	if (!s->released)
+	if (!s->grafts || !lb_grafts_are_lent(s->grafts))
 		return;
 	lb_thread_pause(&s->host);
-	s->released = false;
-	if (s->grafts) {
-		lb_host_watch_follow(&s->watch);
-		graft_part_move(s, false);
-	}
+	lb_host_watch_follow(&s->watch);
+	s->grafts->last_changes = lb_graft_table_follow(s->graft_table);
+	lb_grafts_lend(s->grafts, false);
+	graft_part_move(s, false);
 	lb_thread_resume(&s->host);
 }
 

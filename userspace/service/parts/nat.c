@@ -115,7 +115,8 @@ static int nat_part_open(struct lb_service *s, struct lb_opening *o)
 /* Lets the kernel begin connections. Without this path, the daemon accepts them all. */
 static void nat_part_serve(struct lb_service *s)
 {
-	int err = s->nat.nat && !s->up ? lb_nat_service_new(&s->nat_service, &s->nat) : 0;
+	int err = s->nat.nat && !lb_service_is_up(s) ? lb_nat_service_new(&s->nat_service, &s->nat)
+						     : 0;
 
 	if (err) {
 		lb_warn("nat is not in service: %s", strerror(-err));

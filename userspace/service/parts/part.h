@@ -42,7 +42,7 @@ struct lb_part {
 	void (*release)(struct lb_service *s); /* what only one daemon may hold */
 	void (*reclaim)(struct lb_service *s);
 	void (*hand_over)(struct lb_service *s);
-	/* These two also follow a start that has failed at any point. halt may come twice. */
+	/* These two also follow a start that has failed at any point. */
 	void (*halt)(struct lb_service *s);
 	void (*close)(struct lb_service *s);
 };

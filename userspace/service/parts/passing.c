@@ -124,7 +124,7 @@ static void passing_part_serve(struct lb_service *s)
 
 static void passing_part_host_changed(struct lb_service *s)
 {
-	if (s->passing && !s->released)
+	if (s->passing && lb_service_state(s).role < LB_ROLE_FROZEN)
 		lb_passing_follow(s->passing);
 }
 
@@ -176,7 +176,8 @@ static void passing_part_reclaim(struct lb_service *s)
 /* Whether the program outlives this daemon: after a takeover, or a start that has failed. */
 static bool passing_part_stays(const struct lb_service *s)
 {
-	return s->left_ms || (!s->up && lb_passing_has_adopted(s->passing));
+	return lb_service_is_former(s) ||
+	       (!lb_service_is_up(s) && lb_passing_has_adopted(s->passing));
 }
 
 static void passing_part_halt(struct lb_service *s)

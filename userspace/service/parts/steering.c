@@ -111,7 +111,7 @@ static void steering_reclaim(struct lb_service *s)
 static void steering_close(struct lb_service *s)
 {
 	/* A successor that was killed may have attached the programs, although we need none. */
-	if (!s->steer && s->up && lb_steer_is_there(s->name))
+	if (!s->steer && lb_service_is_up(s) && lb_steer_is_there(s->name))
 		(void)lb_steer_unload(s->name, false);
 	lb_steer_close(&s->steer);
 }

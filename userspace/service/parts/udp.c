@@ -204,10 +204,9 @@ static void udp_finish_in_worker(struct lb_worker *w, uint32_t index, void *fini
 /* Waits for the answers to the last questions of a drain, unless that was cut short. */
 static void udp_finish(struct lb_service *s)
 {
-	bool finished = !s->draining || !lb_service_udp(s) || s->udp_finished ||
-			lb_service_awaited_flows(s);
+	bool finished =
+		!lb_service_is_draining(s) || !lb_service_udp(s) || lb_service_awaited_flows(s);
 
-	s->udp_finished = true;
 	while (!finished) {
 		lb_workers_do(&s->workers[lb_service_udp_worker(s)], 1, udp_finish_in_worker,
 			      &finished);

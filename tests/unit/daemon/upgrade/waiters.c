@@ -26,7 +26,8 @@ static bool last_waiter_may_move(bool holder_ends)
 {
 	struct lb_rule_config config = {.max_connections = 1, .timeouts.drain_ms = UINT32_MAX};
 	struct lb_rule rule = {.config = &config};
-	struct lb_service service = {.rules = &rule, .rules_count = 1, .left_ms = lb_clock_ms()};
+	struct lb_service service = {
+		.rules = &rule, .rules_count = 1, .handed_over_ms = lb_clock_ms()};
 	LB_AUTO(lb_takeover_waiters_free) struct lb_takeover_waiters *w = NULL;
 	struct lb_session sessions[WAITERS];
 	struct lb_wakeup_queue wakeups;
