@@ -541,9 +541,8 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 		lb_err("bandwidth_limit: %s", strerror(-err));
 		return err;
 	}
-	err = lb_service_open_log(s) ?: start_build_workers(start) ?: lb_parts_workers_ready(s);
-	if (!err)
-		err = start_listen(start, listen_fds);
+	err = lb_service_open_log(s) ?: start_build_workers(start);
+	err = err ?: LB_PARTS_TRY(s, workers_ready) ?: start_listen(start, listen_fds);
 	/* During a takeover the workers begin to accept in start_commit(). */
 	if (!err && !takeover)
 		err = lb_listen_accept(&start->listeners, false);
@@ -557,7 +556,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	if (!err)
 		err = lb_tls_secrets_read(s->secrets, lb_cluster_key_file(s->cluster));
 	if (!err)
-		err = lb_parts_cluster_ready(s) ?: lb_withdraw_open(s);
+		err = LB_PARTS_TRY(s, cluster_ready) ?: lb_withdraw_open(s);
 	if (err)
 		return err;
 	start_tidy_hook(s);
@@ -601,7 +600,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	if (err)
 		return err;
 	lb_backends_begin_checks(s->backends);
-	lb_parts_serve(s);
+	LB_PARTS_CALL(s, serving, serve);
 	lb_changes_restore(s);
 	lb_drains_start(lb_backends_drains(s->backends));
 	/* After a takeover the other daemon accepts no clients any more: nothing may fail now. */
@@ -647,6 +646,7 @@ int lb_start(struct lb_service **ret, const struct lb_config *config, struct lb_
 	if (!s)
 		return -ENOMEM;
 	pthread_mutex_init(&s->lock, NULL);
+	s->parts = &lb_daemon_parts;
 	s->first = s->config = config;
 	s->reloads.generation = 1;
 	s->start_ms = lb_clock_ms();

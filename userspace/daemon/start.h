@@ -13,6 +13,8 @@ struct lb_listen_fds;
 struct lb_service;
 struct lb_takeover;
 
+extern const struct lb_parts lb_daemon_parts;
+
 struct lb_start_opts {
 	const char *instance; /* NULL: the default instance */
 	bool share;           /* let other daemons listen at the same addresses */

@@ -69,6 +69,8 @@ struct lb_rule_state {
 };
 
 struct lb_service {
+	const struct lb_parts *parts;
+
 	/* --- the configuration --- */
 	const struct lb_config *first;  /* configuration of the start; borrowed, never freed here */
 	const struct lb_config *config; /* configuration in force */

@@ -347,7 +347,7 @@ static void reload_commit(struct plan *p)
 	/*
 	 * The kernel gets the new access lists first, so that no denied client escapes the check.
 	 */
-	lb_parts_reloaded(s);
+	LB_PARTS_CALL(s, serving, reloaded);
 	lb_sticky_tables_sweep(s);
 	for (size_t i = 0; i < p->count; i++) {
 		const struct lb_rule_change *c = &p->targets[i];
@@ -389,7 +389,7 @@ static int reload_load(struct lb_service *s, const struct lb_config_origin *orig
 		return err;
 	p.fresh = p.ref->config;
 	err = reload_compare(s, p.fresh, &t) ?: lb_config_keep_sharing(p.ref->config, s->config);
-	err = err ?: lb_sources_check(p.fresh) ?: lb_parts_prepare(s, p.fresh);
+	err = err ?: lb_sources_check(p.fresh) ?: LB_PARTS_TRY(s, prepare, p.fresh);
 	if (err)
 		return err;
 	err = lb_health_ports_prepare(s, p.fresh, NULL) ?: reload_prepare(&p);

@@ -83,15 +83,15 @@ unsigned int lb_service_step(struct lb_service *s, enum lb_process_event event)
 		s->handed_over_ms = lb_clock_ms();
 	/* Other threads must see the role OWNER only while the parts hold their programs. */
 	if (step.actions & LB_DO_RECLAIM)
-		lb_parts_reclaim(s);
+		LB_PARTS_CALL(s, serving, reclaim);
 	__atomic_store(&s->process, &step.next, __ATOMIC_RELEASE);
 	if (step.actions & LB_DO_RECLAIM)
-		lb_parts_serve(s);
+		LB_PARTS_CALL(s, serving, serve);
 	if (step.actions & LB_DO_RELEASE) {
 		/* The thread `host` may still be attaching programs, as for the old role. */
 		lb_thread_pause(&s->host);
 		lb_thread_resume(&s->host);
-		lb_parts_release(s);
+		LB_PARTS_UNWIND(s, release);
 	}
 	return step.actions;
 }

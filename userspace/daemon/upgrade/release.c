@@ -70,7 +70,7 @@ void lb_release_to_kernel(struct lb_service *s)
 	lb_service_step(s, LB_ON_HAND_OVER);
 	lb_takeover_udp_pause(s, true);
 	lb_takeover_udp_hand_over(s, true);
-	lb_parts_hand_over(s);
+	LB_PARTS_UNWIND(s, hand_over);
 }
 
 static bool release_lingers(const struct lb_service *s)
@@ -113,6 +113,6 @@ void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_ta
 	} else {
 		lb_instance_hand_over(s->instance);
 	}
-	lb_parts_hand_over(s);
+	LB_PARTS_UNWIND(s, hand_over);
 	lb_health_ports_close(s);
 }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * The parts of a service: mechanisms with programs in the kernel and a life of their own. A new
- * part fills in a struct lb_part, and gets its turn in the two arrays of part.c.
+ * part fills in a struct lb_part, and gets its turn in the two arrays of daemon/parts.c.
  *
  *   start     open, workers_ready, cluster_ready, (capabilities are dropped), start,
  *             (workers run), serve
@@ -52,17 +52,32 @@ extern const struct lb_part lb_part_admission, lb_part_bans, lb_part_graft, lb_p
 	lb_part_xdp, lb_part_xdp_hook, lb_part_floating, lb_part_setup, lb_part_passing,
 	lb_part_copies, lb_part_replica_handlers;
 
-/* Each calls its verb of all parts, up to the first failure. */
+struct lb_parts {
+	const struct lb_part *const *opening, *const *serving;
+	size_t count;
+};
+
+/* Calls <verb> of all parts in the order `opening`, up to the first failure, which it returns. */
+#define LB_PARTS_TRY(s, verb, ...)                                                      \
+	({                                                                              \
+		int err_ = 0;                                                           \
+		for (size_t i_ = 0; i_ < (s)->parts->count && !err_; i_++)              \
+			if ((s)->parts->opening[i_]->verb)                              \
+				err_ = (s)->parts->opening[i_]->verb(s, ##__VA_ARGS__); \
+		err_;                                                                   \
+	})
+/* These call a <verb> that cannot fail: in an <order>, or in the reverse of `serving`. */
+#define LB_PARTS_CALL(s, order, verb)                     \
+	for (size_t i_ = 0; i_ < (s)->parts->count; i_++) \
+	LB_PART_CALL(s, (s)->parts->order[i_]->verb)
+#define LB_PARTS_UNWIND(s, verb)                   \
+	for (size_t i_ = (s)->parts->count; i_--;) \
+	LB_PART_CALL(s, (s)->parts->serving[i_]->verb)
+#define LB_PART_CALL(s, fn) ((fn) ? (fn)(s) : (void)0)
+
+/* Each calls its verb of all parts, and does the same for the thread `host`. */
 int lb_parts_open(struct lb_service *s, struct lb_opening *o);
-int lb_parts_workers_ready(struct lb_service *s);
-int lb_parts_cluster_ready(struct lb_service *s);
 int lb_parts_start(struct lb_service *s);
-void lb_parts_serve(struct lb_service *s);
-int lb_parts_prepare(struct lb_service *s, const struct lb_config *fresh);
-void lb_parts_reloaded(struct lb_service *s);
-void lb_parts_release(struct lb_service *s);
-void lb_parts_reclaim(struct lb_service *s);
-void lb_parts_hand_over(struct lb_service *s);
 void lb_parts_halt(struct lb_service *s);
 void lb_parts_close(struct lb_service *s);
 
