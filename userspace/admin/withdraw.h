@@ -3,6 +3,8 @@
 #ifndef LB_ADMIN_WITHDRAW_H
 #define LB_ADMIN_WITHDRAW_H
 
+#include <jansson.h>
+
 #include "service/withdraw.h"
 
 /* Returns "state", and more unless that is "serving". NULL: out of memory. */

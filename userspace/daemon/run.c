@@ -40,8 +40,6 @@
 #define TICK_MS 50
 /* How long a stand-in waits for the next daemon. */
 #define STAND_IN_MS 30000
-/* Interval at which the metrics address is tried while another daemon has it. */
-#define EXPORTER_MS 100
 
 /*
  * Looks at the files that the configuration names, such as certificates that expire. <fresh>: they
@@ -117,8 +115,6 @@ static int run_timeout(const struct lb_run *r, int due_ms)
 		ms = run_min_timeout(ms, r->end_ms > now ? (int)(r->end_ms - now) : 0);
 	if (r->stands_in)
 		ms = run_min_timeout(ms, TICK_MS);
-	if (r->service->exporter_waits)
-		ms = run_min_timeout(ms, EXPORTER_MS);
 	ms = run_min_timeout(ms, lb_file_watch_timeout(r->watch, now));
 	return r->ticking ? run_min_timeout(ms, TICK_MS) : ms;
 }
@@ -188,6 +184,7 @@ static void run_serve(struct lb_run *r)
 
 		ms = run_min_timeout(ms, lb_path_watch_look(r->paths, r->service, lb_clock_ms()));
 		ms = run_min_timeout(ms, lb_withdraw_look(r->service->withdrawal));
+		ms = run_min_timeout(ms, lb_start_exporter_again(r->service));
 		ms = run_min_timeout(ms, lb_log_flush());
 		lb_takeover_offer_poll(r->offer, fds + 2);
 		/* An edit waits for the end of a takeover, which it would spoil. */
@@ -214,8 +211,6 @@ static void run_serve(struct lb_run *r)
 			lb_grafts_grow(grafts);
 		if (fds[5].revents && lb_edit_queue_serve(r->service->edit_queue, r->service))
 			lb_path_watch_tell(r->paths, r->service);
-		if (r->service->exporter_waits)
-			lb_start_exporter_again(r->service);
 		if (lb_clock_ms() >= r->look_ms)
 			run_look_at_named_files(r, false);
 		if (r->ticking)

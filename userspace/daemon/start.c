@@ -11,15 +11,11 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/auxv.h>
-#include <sys/socket.h>
 #include <unistd.h>
 
 #include <lb/limits.h>
 
 #include "admin/admin.h"
-#include "admin/exporter.h"
-#include "admin/metrics.h"
-#include "admin/overview.h"
 #include "admin/socket.h"
 #include "backend/failover/backends.h"
 #include "backend/failover/drain.h"
@@ -48,7 +44,6 @@
 #include "service/instance.h"
 #include "service/internal.h"
 #include "service/listeners.h"
-#include "service/parts/admission.h"
 #include "service/parts/part.h"
 #include "service/parts/udp.h"
 #include "service/place.h"
@@ -57,7 +52,6 @@
 #include "service/sources.h"
 #include "service/sticky.h"
 #include "service/tls.h"
-#include "service/withdraw.h"
 #include "tcp/nat/rules.h"
 #include "tcp/sockets/sockmap/slots.h"
 #include "tls/shared_tickets.h"
@@ -75,14 +69,11 @@ struct start {
 	bool came_second; /* another daemon shared its listeners before this one */
 	bool has_names;   /* the daemon to take over from has handed over its answers of DNS */
 	bool workers_run;
-	bool metrics_port_taken; /* by the other daemon, perhaps at another address */
-	int metrics_fd; /* the other daemon's listening socket, for the exporter; -1: none */
 };
 
 static void start_fini(struct start *start)
 {
 	lb_listen_close(&start->listeners);
-	lb_cleanup_close(&start->metrics_fd);
 }
 
 /* --- rules ------------------------------------------------------------------------------------ */
@@ -224,125 +215,7 @@ static int start_run_workers(struct start *start)
 	return 0;
 }
 
-/* --- admin socket and metrics ----------------------------------------------------------------- */
-
-static bool start_is_alive(void *arg)
-{
-	return lb_service_is_alive(arg);
-}
-
-static int start_check_ready(void *arg, const char *rule, char why[LB_READY_WHY_MAX])
-{
-	return lb_ready_check(arg, rule, why);
-}
-
-static int start_check_sources(void *arg, char why[LB_READY_WHY_MAX])
-{
-	return lb_ready_check_sources(arg, why);
-}
-
-/*
- * Returns the socket with which the other daemon serves its metrics, if that listens at the address
- * that is configured here; else -1.
- */
-static int start_take_metrics(struct start *start)
-{
-	const struct lb_config *config = start->s->config;
-	LB_AUTO_CLOSE int fd = -1;
-	struct lb_addr addr = {0};
-	socklen_t len = sizeof(addr);
-
-	if (!config->metrics_enabled)
-		return -1;
-	fd = lb_takeover_take(start->takeover, LB_TAKEOVER_METRICS);
-	if (fd < 0 || getsockname(fd, &addr.sa, &len))
-		return -1;
-	start->metrics_port_taken = lb_addr_port(&addr) == lb_addr_port(&config->metrics_addr);
-	if (!lb_addr_equal(&addr, &config->metrics_addr))
-		return -1;
-	lb_takeover_keep_own(start->takeover, LB_TAKEOVER_METRICS);
-	return LB_TAKE_FD(fd);
-}
-
-/*
- * Serves the metrics, on the listening socket <fd> if it is not -1. Returns 0 or -errno.
- */
-static int start_try_exporter(struct lb_service *s, int fd)
-{
-	const struct lb_exporter_opts opts = {
-		.addr = &s->config->metrics_addr,
-		.render = lb_metrics_render,
-		.alive = start_is_alive,
-		.ready = start_check_ready,
-		.sources = start_check_sources,
-		.overview = lb_overview_render,
-		.has_page = lb_overview_has_page,
-		.arg = s,
-		.fd = fd,
-	};
-
-	return lb_exporter_open(&s->exporter, &opts);
-}
-
-static int start_open_exporter(struct start *start)
-{
-	struct lb_service *s = start->s;
-	char addr[LB_ADDR_STR_MAX];
-	int fd = start->metrics_fd, err;
-
-	if (!s->config->metrics_enabled)
-		return 0;
-	start->metrics_fd = -1;
-	err = start_try_exporter(s, fd);
-	if (err == -EADDRINUSE && (s->shares || start->metrics_port_taken)) {
-		lb_info("admin.metrics: %s is in use: this daemon serves its metrics there when "
-			"the other one has left that port",
-			lb_addr_format(&s->config->metrics_addr, addr));
-		s->exporter_waits = true;
-		return 0;
-	}
-	if (err)
-		lb_err("admin.metrics: cannot listen on %s: %s (`metrics: off` does without)",
-		       lb_addr_format(&s->config->metrics_addr, addr), strerror(-err));
-	return err;
-}
-
-void lb_start_exporter_again(struct lb_service *s)
-{
-	char addr[LB_ADDR_STR_MAX];
-
-	if (start_try_exporter(s, -1))
-		return;
-	s->exporter_waits = false;
-	lb_info("admin.metrics: served at %s", lb_addr_format(lb_exporter_addr(s->exporter), addr));
-}
-
-static void start_answer_probe(void *arg, const struct lb_addr *addr, const char *path,
-			       struct lb_ready_answer *ret)
-{
-	lb_ready_answer(arg, addr, path, ret);
-}
-
-static int start_open_health_port(struct lb_exporter **ret, struct lb_service *s,
-				  const struct lb_addr *addr, int fd)
-{
-	const struct lb_exporter_opts opts = {
-		.addr = addr,
-		.render = lb_metrics_render,
-		.answer = start_answer_probe,
-		.arg = s,
-		.fd = fd,
-	};
-
-	return lb_exporter_open(ret, &opts);
-}
-
-static const struct lb_health_server start_health_server = {
-	.open = start_open_health_port,
-	.stop_accepting = lb_exporter_stop_accepting,
-	.pause = lb_exporter_pause,
-	.close = lb_exporter_close,
-};
+/* --- admin socket ----------------------------------------------------------------------------- */
 
 static int start_open_admin(struct start *start)
 {
@@ -411,12 +284,7 @@ static int start_commit(struct start *start)
 	before = lb_takeover_report(start->takeover);
 	lb_service_set_predecessor(s, &before);
 	lb_xdp_start(s->xdp);
-	/*
-	 * The exporter opens only now: the counters now continue where those of the other daemon
-	 * ended.
-	 */
-	if (start->metrics_fd >= 0)
-		(void)start_open_exporter(start);
+	LB_PARTS_CALL(s, opening, settle);
 	/* Clients that have connected meanwhile wait in the backlogs. */
 	(void)lb_listen_accept(&start->listeners, true);
 	lb_takeover_adopt_udp(start->takeover, s);
@@ -469,7 +337,7 @@ static int start_open_changes(struct start *start)
 				  ? socket
 				  : NULL,
 		.takeover = start->takeover,
-		.told = fd < 0 ? NULL : lb_takeover_edits_read(fd),
+		.told = lb_takeover_load_json(fd),
 	};
 	int err = lb_changes_open(start->s, &opts);
 
@@ -505,7 +373,7 @@ static int start_listen(struct start *start, struct lb_listen_fds *handed)
 	for (size_t i = 0; start->takeover && i < p->count && !err; i++)
 		if (p->all[i].kept)
 			err = lb_takeover_keep(start->takeover, p->all[i].at.addr);
-	return err ?: lb_health_ports_prepare(start->s, start->s->config, handed);
+	return err ?: lb_health_ports_open(start->s, start->s->config, handed);
 }
 
 static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
@@ -546,17 +414,8 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	/* During a takeover the workers begin to accept in start_commit(). */
 	if (!err && !takeover)
 		err = lb_listen_accept(&start->listeners, false);
-	if (err)
-		return err;
-	err = lb_cluster_open(&s->cluster, s->config, !takeover);
-	s->nat.shared = lb_cluster_limits(s->cluster);
-	for (size_t i = 0; i < s->rules_count && !err; i++)
-		err = lb_admission_share(&s->rules[i], s->rules[i].config,
-					 lb_cluster_limits(s->cluster));
 	if (!err)
-		err = lb_tls_secrets_read(s->secrets, lb_cluster_key_file(s->cluster));
-	if (!err)
-		err = LB_PARTS_TRY(s, cluster_ready) ?: lb_withdraw_open(s);
+		err = LB_PARTS_TRY(s, cluster_ready);
 	if (err)
 		return err;
 	start_tidy_hook(s);
@@ -573,15 +432,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 		lb_err("access_log: cannot start its thread: %s", strerror(-err));
 		return err;
 	}
-	/*
-	 * Until the commit the other daemon answers scrapes, so start_commit() opens the exporter
-	 * on its socket.
-	 */
-	start->metrics_fd = start_take_metrics(start);
-	if (start->metrics_fd < 0)
-		err = start_open_exporter(start);
-	if (!err)
-		err = lb_parts_start(s);
+	err = lb_parts_start(s);
 	if (err)
 		return err;
 	/* The BPF objects and event loops are open by now, and flows get what is left. */
@@ -601,7 +452,6 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 		return err;
 	lb_backends_begin_checks(s->backends);
 	LB_PARTS_CALL(s, serving, serve);
-	lb_changes_restore(s);
 	lb_drains_start(lb_backends_drains(s->backends));
 	/* After a takeover the other daemon accepts no clients any more: nothing may fail now. */
 	lb_admin_start(s->admin);
@@ -639,7 +489,6 @@ int lb_start(struct lb_service **ret, const struct lb_config *config, struct lb_
 		.instance = opts->instance,
 		.parts.graft = config->graft,
 		.takeover = opts->takeover,
-		.metrics_fd = -1,
 	};
 	int err;
 
@@ -653,7 +502,7 @@ int lb_start(struct lb_service **ret, const struct lb_config *config, struct lb_
 	s->name = opts->instance;
 	s->shares = opts->share;
 	s->place.fd = -1;
-	s->health_ports.server = &start_health_server;
+	s->metrics.handed_fd = -1;
 	start_note_self(&s->self, opts->argv);
 	s->workers_count = config->workers ? config->workers : start_count_cores();
 	if (s->workers_count > LB_WORKERS_MAX)
@@ -672,8 +521,7 @@ int lb_start(struct lb_service **ret, const struct lb_config *config, struct lb_
 		return err;
 	lb_service_step(s, LB_ON_UP);
 	lb_copies_serve(s->copies);
-	/* Probes have waited in the backlogs, so none of them finds a daemon that is starting. */
-	lb_health_ports_settle(s);
+	LB_PARTS_CALL(s, opening, settle);
 	*ret = LB_TAKE_PTR(s);
 	return 0;
 }

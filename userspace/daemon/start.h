@@ -36,10 +36,13 @@ struct lb_start_opts {
  */
 int lb_start(struct lb_service **ret, const struct lb_config *config, struct lb_start_opts *opts);
 
+/* Serves the metrics once their address is free. Returns in how many ms to call again, or -1. */
+int lb_start_exporter_again(struct lb_service *s);
 /*
- * To be called repeatedly while s->exporter_waits: serves the metrics as soon as their address is
- * free.
+ * Opens the health ports that <config> needs and that are missing. They come from <handed> (may be
+ * NULL) if it has them. Returns 0, or -errno after a message.
  */
-void lb_start_exporter_again(struct lb_service *s);
+int lb_health_ports_open(struct lb_service *s, const struct lb_config *config,
+			 struct lb_listen_fds *handed);
 
 #endif

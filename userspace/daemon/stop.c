@@ -9,7 +9,6 @@
 #include <time.h>
 
 #include "admin/admin.h"
-#include "admin/exporter.h"
 #include "backend/failover/backends.h"
 #include "backend/failover/drain.h"
 #include "backend/source/ports.h"
@@ -17,20 +16,14 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/plural.h"
-#include "cluster/copies/copies.h"
 #include "daemon/upgrade/release.h"
-#include "daemon/upgrade/state.h"
 #include "flow/account/access_log.h"
-#include "service/changes.h"
-#include "service/cluster.h"
 #include "service/edit_queue.h"
 #include "service/instance.h"
 #include "service/internal.h"
-#include "service/parts/admission.h"
 #include "service/parts/part.h"
 #include "service/rendezvous.h"
 #include "service/rule.h"
-#include "service/sticky.h"
 #include "service/withdraw.h"
 #include "tcp/nat/nat.h"
 #include "tls/shared_tickets.h"
@@ -54,7 +47,6 @@ static void stop_accepting(struct lb_service *s)
 	 */
 	lb_workers_sync(s->workers, s->workers_count);
 	lb_nat_service_close_path(s->nat_service);
-	lb_health_ports_close(s);
 }
 
 void lb_stop_step(struct lb_service *s, enum lb_process_event event)
@@ -76,13 +68,9 @@ void lb_stop_step(struct lb_service *s, enum lb_process_event event)
 	if (actions & LB_DO_QUIT) {
 		lb_release_listeners(s, NULL, 0);
 		lb_nat_service_close_path(s->nat_service);
+		return; /* settle may take seconds, in which clients would be refused */
 	}
-	/* The daemon beside this one takes the metrics address, and says that it is ready. */
-	if (s->shares) {
-		lb_exporter_close(&s->exporter);
-		lb_health_ports_close(s);
-	}
-	s->exporter_waits = false;
+	LB_PARTS_CALL(s, opening, settle);
 }
 
 uint64_t lb_stop_deadline(const struct lb_service *s)
@@ -181,23 +169,16 @@ void lb_stop_free(struct lb_service **ps)
 	if (!s)
 		return;
 	*ps = NULL;
-	lb_health_ports_close(s);
 	lb_stop_halt(s);
-	lb_exporter_close(&s->exporter);
-	for (size_t i = 0; i < s->rules_count; i++)
-		lb_admission_share_connections(&s->rules[i], NULL, NULL);
-	lb_copies_finish(s->copies);
-	lb_cluster_close(&s->cluster);
+	LB_PARTS_CALL(s, serving, finish);
 	for (uint32_t i = 0; s->workers && i < s->workers_count; i++)
 		lb_worker_free(&s->workers[i]);
 	free(s->workers);
 	free(s->envs);
-	lb_withdraw_close(&s->withdrawal);
 	lb_parts_close(s);
 	lb_backends_free(&s->backends);
 	for (size_t i = 0; i < s->rules_count; i++)
 		lb_rule_free(s, &s->rules[i]);
-	lb_sticky_tables_free(s);
 	free(s->rules);
 	free(s->states);
 	lb_tls_secrets_free(&s->secrets);
@@ -212,9 +193,8 @@ void lb_stop_free(struct lb_service **ps)
 	/* A slow reader may hold this up, and the next daemon need not wait for that. */
 	lb_access_log_close(&s->access_log);
 	lb_config_ref_put(&s->source);
-	lb_takeover_state_fini(s);
 	lb_edit_queue_free(&s->edit_queue);
-	lb_changes_close(&s->changes);
+	lb_config_free(&s->edited);
 	pthread_mutex_destroy(&s->lock);
 	free(s);
 }

@@ -422,15 +422,6 @@ static void bans_part_close(struct lb_service *s)
 	bans_free(&s->bans);
 }
 
-const struct lb_part lb_part_bans = {
-	.open = bans_part_open,
-	.start = bans_part_start,
-	.serve = bans_part_serve,
-	.release = bans_part_release,
-	.halt = bans_part_halt,
-	.close = bans_part_close,
-};
-
 /* --- JSON ------------------------------------------------------------------------------------- */
 
 json_t *lb_ban_to_json(const struct lb_ban *ban)
@@ -530,28 +521,26 @@ int lb_bans_import(struct lb_service *s, const json_t *bans)
 
 /* --- a takeover ------------------------------------------------------------------------------- */
 
-/* The notes begin before the export, so that no change falls between the two. */
-json_t *lb_bans_offer(struct lb_service *s)
-{
-	struct lb_bans *b = s->bans;
-
-	pthread_mutex_lock(&b->lock);
-	lb_ban_list_free(&b->updates);
-	(void)lb_ban_list_new(&b->updates);
-	pthread_mutex_unlock(&b->lock);
-	return lb_bans_export(s);
-}
-
-/* The updates are an object. If they are unknown, an array of all bans takes their place. */
-json_t *lb_bans_export_updates(struct lb_service *s)
+/*
+ * In a takeover the bans travel in two steps, because clients wait during the second. The offer has
+ * all bans, and the commit an object with the updates since then. If these are unknown, an array of
+ * all bans takes their place.
+ */
+static int bans_part_save(struct lb_service *s, const struct lb_parcel *p)
 {
 	LB_AUTO(lb_ban_list_free) struct lb_ban_list *updates = NULL;
 
 	pthread_mutex_lock(&s->bans->lock);
-	updates = LB_TAKE_PTR(s->bans->updates);
+	if (p->at != LB_AT_FILE)
+		updates = LB_TAKE_PTR(s->bans->updates);
+	/* The notes begin before the export, so that no change falls between the two. */
+	if (p->at == LB_AT_OFFER)
+		(void)lb_ban_list_new(&s->bans->updates);
 	pthread_mutex_unlock(&s->bans->lock);
-	return updates ? json_pack("{s:o}", "changed", bans_export_list(updates))
-		       : lb_bans_export(s);
+	if (p->at == LB_AT_COMMIT && updates)
+		return lb_parcel_put(p, "bans",
+				     json_pack("{s:o}", "changed", bans_export_list(updates)));
+	return lb_parcel_put(p, "bans", lb_bans_export(s));
 }
 
 /* Passes the end of <ban> on to the list's ban, if that end is over. */
@@ -579,13 +568,30 @@ static int bans_import_updates(struct lb_service *s, const json_t *changed)
 	return import.err;
 }
 
-void lb_bans_take_over(struct lb_service *s, const json_t *updates)
+static int bans_part_restore(struct lb_service *s, const struct lb_parcel *p)
 {
-	const json_t *changed = json_object_get(updates, "changed");
+	const json_t *bans = json_object_get(p->json, "bans");
+	const json_t *changed = p->at == LB_AT_COMMIT ? json_object_get(bans, "changed") : NULL;
 	int err = 0;
 
-	if (updates)
-		err = changed ? bans_import_updates(s, changed) : lb_bans_import(s, updates);
-	if (err)
+	if (bans)
+		err = changed ? bans_import_updates(s, changed) : lb_bans_import(s, bans);
+	if (err && p->at == LB_AT_COMMIT)
 		lb_warn("takeover: bans of the previous daemon may be missing: %s", strerror(-err));
+	else if (err)
+		lb_changes_refuse(s->changes, "the saved bans",
+				  err == -EINVAL ? "it is damaged" : strerror(-err));
+	return 0;
 }
+
+const struct lb_part lb_part_bans = {
+	.open = bans_part_open,
+	.start = bans_part_start,
+	.serve = bans_part_serve,
+	.occasions = LB_AT_FILE | LB_AT_OFFER | LB_AT_COMMIT,
+	.save = bans_part_save,
+	.restore = bans_part_restore,
+	.release = bans_part_release,
+	.halt = bans_part_halt,
+	.close = bans_part_close,
+};

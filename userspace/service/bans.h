@@ -55,15 +55,6 @@ json_t *lb_bans_export(const struct lb_service *s);
  */
 int lb_bans_import(struct lb_service *s, const json_t *bans);
 
-/*
- * In a takeover the bans travel in two steps, because clients wait during the second. The first
- * function exports all bans, for an early import. The second returns what has changed since then.
- */
-json_t *lb_bans_offer(struct lb_service *s);
-json_t *lb_bans_export_updates(struct lb_service *s);
-/* Applies the updates of the previous daemon, and logs a failure. NULL: its version has no bans. */
-void lb_bans_take_over(struct lb_service *s, const json_t *updates);
-
 /* --- for the other parts, in the main thread -------------------------------------------------- */
 
 /* Makes the bans hold in a new rule with <name>, before it gets clients. */

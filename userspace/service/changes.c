@@ -17,12 +17,12 @@
 #include "base/plural.h"
 #include "config/load.h"
 #include "service/bans.h"
-#include "service/internal.h"
+#include "service/parts/part.h"
 #include "service/state_file.h"
 #include "tls/check.h"
 
-/* A file with more bans than this is not indented. */
-#define BANS_INDENTED 1000u
+/* A file with more changes than this is not indented. */
+#define ITEMS_INDENTED 1000u
 
 /* How often a start may load the configuration to find the edits that no longer fit. */
 #define TRIES_MAX 64u
@@ -34,11 +34,9 @@ struct lb_saved_changes {
 	 * lacked it. NULL: that is <path>.
 	 */
 	char *former;
-	json_t *pending;          /* what the start has yet to apply */
-	struct lb_config *edited; /* the first configuration, if it has edits */
-	bool takeover;
-	bool refused; /* the file has changes that were not applied, so it is to be kept */
-	bool serves;  /* atomic: the start has ended */
+	json_t *pending; /* what the start has yet to apply */
+	bool refused;    /* the file has changes that were not applied, so it is to be kept */
+	bool serves;     /* atomic: the start has ended */
 
 	pthread_mutex_t saving; /* guards the file, and the two members below */
 	bool has_written;
@@ -50,21 +48,21 @@ struct lb_saved_changes {
 	char problem[LB_CHANGES_PROBLEM_MAX];
 };
 
-static void changes_release(json_t **j)
+/* Each part saves its changes as arrays. */
+static size_t changes_count(json_t *root)
 {
-	json_decref(*j);
-}
+	size_t sum = 0;
 
-static size_t changes_count(const json_t *root, const char *key)
-{
-	return json_array_size(json_object_get(root, key));
+	for (void *at = json_object_iter(root); at; at = json_object_iter_next(root, at))
+		sum += json_array_size(json_object_iter_value(at));
+	return sum;
 }
 
 /* --- edits ------------------------------------------------------------------------------------ */
 
 static json_t *changes_pack_edits(const struct lb_config_edits *edits)
 {
-	LB_AUTO(changes_release) json_t *list = json_array();
+	json_auto_t *list = json_array();
 
 	for (size_t i = 0; i < edits->count; i++) {
 		const struct lb_config_edit *e = &edits->all[i];
@@ -100,7 +98,7 @@ static int changes_unpack_edits(const json_t *list, struct lb_config_edits *edit
 
 /* --- reading ---------------------------------------------------------------------------------- */
 
-static void changes_refuse(struct lb_saved_changes *c, const char *what, const char *why)
+void lb_changes_refuse(struct lb_saved_changes *c, const char *what, const char *why)
 {
 	int used =
 		snprintf(c->problem, sizeof(c->problem), "%s are not in force: %.200s", what, why);
@@ -128,7 +126,7 @@ static const char *changes_check(const json_t *root, struct lb_config_edits *edi
 
 /* The search for the edits that fit the configuration. */
 struct fitting {
-	struct lb_saved_changes *c;
+	struct lb_service *s;
 	const struct lb_config *plain;
 	const struct lb_config_edits *all; /* those of one rule follow each other */
 	struct lb_config_edits good;
@@ -159,8 +157,8 @@ static bool changes_try_edits(struct fitting *f, size_t from, size_t to)
 		lb_config_edits_delete(&f->good, f->good.count - 1);
 	if (err)
 		return false;
-	lb_config_free(&f->c->edited);
-	f->c->edited = edited;
+	lb_config_free(&f->s->edited);
+	f->s->edited = edited;
 	return true;
 }
 
@@ -192,15 +190,15 @@ static void changes_fit(struct fitting *f, size_t from, size_t to)
  */
 static void changes_edit(struct lb_service *s, const struct lb_config_edits *edits)
 {
-	struct fitting f = {
-		.c = s->changes, .plain = s->config, .all = edits, .why = "out of memory"};
+	struct fitting f = {.s = s, .plain = s->config, .all = edits, .why = "out of memory"};
 
 	if (edits->count)
 		changes_fit(&f, 0, edits->count);
 	if (f.good.count < edits->count)
-		changes_refuse(f.c, "some backends that lbctl has added or removed", f.why);
-	if (f.c->edited)
-		s->first = s->config = f.c->edited;
+		lb_changes_refuse(s->changes, "some backends that lbctl has added or removed",
+				  f.why);
+	if (s->edited)
+		s->first = s->config = s->edited;
 	lb_config_edits_fini(&f.good);
 }
 
@@ -208,7 +206,7 @@ static void changes_edit(struct lb_service *s, const struct lb_config_edits *edi
 static json_t *changes_read(struct lb_saved_changes *c)
 {
 	LB_AUTO(lb_config_edits_fini) struct lb_config_edits edits = {0};
-	LB_AUTO(changes_release) json_t *root = NULL;
+	json_auto_t *root = NULL;
 	char why[LB_STATE_FILE_WHY_MAX];
 	int err = c->path ? lb_state_file_read(c->path, &root, why) : -ENOENT;
 	const char *fault;
@@ -219,7 +217,7 @@ static json_t *changes_read(struct lb_saved_changes *c)
 		return NULL;
 	fault = err ? why : changes_check(root, &edits);
 	if (fault)
-		changes_refuse(c, "the saved changes made with lbctl", fault);
+		lb_changes_refuse(c, "the saved changes made with lbctl", fault);
 	return fault ? NULL : LB_TAKE_PTR(root);
 }
 
@@ -278,7 +276,6 @@ int lb_changes_open(struct lb_service *s, const struct lb_changes_opts *opts)
 		return -ENOMEM;
 	pthread_mutex_init(&c->saving, NULL);
 	pthread_mutex_init(&c->lock, NULL);
-	c->takeover = opts->takeover;
 	/* Without the socket, nobody could see the saved changes or undo them. */
 	if (opts->socket &&
 	    changes_find_path(c, s->config->admin.state_file, opts->socket, s->name))
@@ -287,22 +284,20 @@ int lb_changes_open(struct lb_service *s, const struct lb_changes_opts *opts)
 	root = c->pending = opts->takeover ? json_incref(opts->told) : changes_read(c);
 	fault = root ? changes_check(root, &edits) : NULL;
 	if (fault)
-		changes_refuse(c, "the backends that lbctl has added or removed", fault);
+		lb_changes_refuse(c, "the backends that lbctl has added or removed", fault);
 	else
 		changes_edit(s, &edits);
 	return 0;
 }
 
-void lb_changes_close(struct lb_saved_changes **pc)
+static void changes_close(struct lb_service *s)
 {
-	struct lb_saved_changes *c = *pc;
+	struct lb_saved_changes *c = LB_TAKE_PTR(s->changes);
 
 	if (!c)
 		return;
-	*pc = NULL;
 	json_decref(c->pending);
 	json_decref(c->overrides);
-	lb_config_free(&c->edited);
 	pthread_mutex_destroy(&c->saving);
 	pthread_mutex_destroy(&c->lock);
 	free(c->path);
@@ -312,16 +307,16 @@ void lb_changes_close(struct lb_saved_changes **pc)
 
 /* --- saving ----------------------------------------------------------------------------------- */
 
-json_t *lb_changes_gather(struct lb_service *s, bool bans)
+/* Returns the edits and overrides. NULL: out of memory. */
+static json_t *changes_gather(struct lb_service *s)
 {
 	json_t *edits;
 
 	lb_service_hold(s);
 	edits = changes_pack_edits(&s->config->edits);
 	lb_service_let_go(s);
-	return json_pack("{s:i,s:o,s:o,s:o}", "version", LB_CHANGES_VERSION, "edits", edits,
-			 "overrides", lb_overrides_list(s->backends), "bans",
-			 bans ? lb_bans_export(s) : json_array());
+	return json_pack("{s:i,s:o,s:o}", "version", LB_CHANGES_VERSION, "edits", edits,
+			 "overrides", lb_overrides_list(s->backends));
 }
 
 static void changes_keep_rule(json_t *list, const char *rule)
@@ -335,7 +330,7 @@ static void changes_keep_rule(json_t *list, const char *rule)
 
 json_t *lb_changes_list(struct lb_service *s, const char *rule)
 {
-	json_t *root = lb_changes_gather(s, false);
+	json_t *root = changes_gather(s);
 
 	changes_keep_rule(json_object_get(root, "edits"), rule);
 	changes_keep_rule(json_object_get(root, "overrides"), rule);
@@ -345,16 +340,16 @@ json_t *lb_changes_list(struct lb_service *s, const char *rule)
 }
 
 /* Writes <root>, or removes the file if that has no changes. c->saving is held. */
-static int changes_write(struct lb_saved_changes *c, const json_t *root)
+static int changes_write(struct lb_saved_changes *c, json_t *root)
 {
-	size_t bans = changes_count(root, "bans");
-	bool any = changes_count(root, "edits") || changes_count(root, "overrides") || bans;
+	size_t items = changes_count(root);
 	LB_AUTO_FREE char *text =
-		any ? json_dumps(root, bans > BANS_INDENTED ? JSON_COMPACT : JSON_INDENT(1)) : NULL;
+		items ? json_dumps(root, items > ITEMS_INDENTED ? JSON_COMPACT : JSON_INDENT(1))
+		      : NULL;
 	uint64_t hash = text ? lb_hash(text, strlen(text)) : 0;
 	int err;
 
-	if (any && !text)
+	if (items && !text)
 		return -ENOMEM;
 	if (c->has_written && hash == c->written)
 		return 0;
@@ -369,15 +364,19 @@ static int changes_write(struct lb_saved_changes *c, const json_t *root)
 /* Saves the changes. If that fails, it says why in <problem> and in the log. */
 static bool changes_save(struct lb_service *s, char problem[LB_CHANGES_PROBLEM_MAX])
 {
-	LB_AUTO(changes_release) json_t *root = NULL;
+	json_auto_t *root = NULL;
 	struct lb_saved_changes *c = s->changes;
 	bool is_news;
+	size_t count;
 	int err = 0;
 
 	pthread_mutex_lock(&c->saving);
-	root = lb_changes_gather(s, c->path);
+	root = changes_gather(s);
+	count = changes_count(root);
 	if (c->path && !lb_service_successor(s))
-		err = root ? changes_write(c, root) : -ENOMEM;
+		err = root ? lb_parts_save(s, &(struct lb_parcel){LB_AT_FILE, root})
+				      ?: changes_write(c, root)
+			   : -ENOMEM;
 	if (err)
 		(void)snprintf(
 			problem, LB_CHANGES_PROBLEM_MAX,
@@ -385,7 +384,7 @@ static bool changes_save(struct lb_service *s, char problem[LB_CHANGES_PROBLEM_M
 			"cannot be written: %s",
 			c->path, err == -ENOTSUP ? "not a regular file" : strerror(-err));
 	pthread_mutex_lock(&c->lock);
-	c->count = changes_count(root, "edits") + changes_count(root, "overrides");
+	c->count = count;
 	json_decref(c->overrides);
 	c->overrides = json_deep_copy(json_object_get(root, "overrides"));
 	is_news = err && strcmp(c->problem, problem) != 0;
@@ -444,7 +443,7 @@ static void changes_tell_lost(const struct lb_service *s, const json_t *before, 
 
 void lb_changes_reloaded(struct lb_service *s, FILE *out)
 {
-	LB_AUTO(changes_release) json_t *before = NULL;
+	json_auto_t *before = NULL;
 	char problem[LB_CHANGES_PROBLEM_MAX];
 	size_t count;
 
@@ -477,24 +476,31 @@ json_t *lb_changes_status(struct lb_service *s)
 void lb_changes_mark(struct lb_service *s)
 {
 	struct lb_saved_changes *c = s->changes;
-	const json_t *bans = json_object_get(c->pending, "bans");
-	int err = bans ? lb_bans_import(s, bans) : 0;
+	bool takeover = lb_service_state(s).role == LB_ROLE_TAKING_OVER;
 
-	if (err)
-		changes_refuse(c, "the saved bans",
-			       err == -EINVAL ? "it is damaged" : strerror(-err));
-	if (c->takeover)
+	(void)lb_parts_restore(
+		s, &(struct lb_parcel){takeover ? LB_AT_OFFER : LB_AT_FILE, c->pending});
+	if (takeover)
 		json_decref(LB_TAKE_PTR(c->pending)); /* the previous daemon knows better */
 	else
 		lb_overrides_mark(s->backends, json_object_get(c->pending, "overrides"));
 }
 
-void lb_changes_note(struct lb_service *s, json_t *told)
+/* The changes travel twice: the next daemon needs the edits before it builds its rules. */
+static int changes_part_save(struct lb_service *s, const struct lb_parcel *p)
 {
-	if (lb_overrides_are_sound(json_object_get(told, "overrides"))) {
-		json_decref(s->changes->pending);
+	if (p->at == LB_AT_OFFER)
+		return json_object_update_new(p->json, changes_gather(s)) ? -ENOMEM : 0;
+	return lb_parcel_put(p, "changes", changes_gather(s));
+}
+
+static int changes_part_restore(struct lb_service *s, const struct lb_parcel *p)
+{
+	json_t *told = json_object_get(p->json, "changes");
+
+	if (p->at == LB_AT_COMMIT && lb_overrides_are_sound(json_object_get(told, "overrides")))
 		s->changes->pending = json_incref(told);
-	}
+	return 0;
 }
 
 /* Keeps the file that was not applied, because the next save replaces it. */
@@ -509,13 +515,16 @@ static void changes_keep_refused(const struct lb_saved_changes *c)
 		(void)rename(c->path, copy);
 }
 
-void lb_changes_restore(struct lb_service *s)
+/* Applies the rest, when all threads run. From now on changes are saved. */
+static void changes_serve(struct lb_service *s)
 {
 	struct lb_saved_changes *c = s->changes;
-	LB_AUTO(changes_release) json_t *root = LB_TAKE_PTR(c->pending);
+	json_auto_t *root = LB_TAKE_PTR(c->pending);
 	char problem[LB_CHANGES_PROBLEM_MAX];
 	size_t count;
 
+	if (c->serves)
+		return;
 	lb_overrides_restore(s->backends, json_object_get(root, "overrides"));
 	changes_tell_lost(s, json_object_get(root, "overrides"), NULL);
 	if (c->refused && c->path)
@@ -530,3 +539,11 @@ void lb_changes_restore(struct lb_service *s)
 			"revert` returns to the file",
 			LB_COUNTED(count, "change"), lb_plural(count, "is", "are"));
 }
+
+const struct lb_part lb_part_changes = {
+	.serve = changes_serve,
+	.occasions = LB_AT_OFFER | LB_AT_COMMIT,
+	.save = changes_part_save,
+	.restore = changes_part_restore,
+	.close = changes_close,
+};

@@ -6,7 +6,7 @@
  *   version    LB_CHANGES_VERSION. New members keep the number; a new meaning raises it
  *   edits      backends that were added or removed (config/edits.h)
  *   overrides  drains, disables and weights (failover/override_list.h)
- *   bans       see service/bans.h
+ *   bans       see service/bans.h; any part may add such an array at LB_AT_FILE
  *
  * Main thread, if nothing else is said.
  */
@@ -37,20 +37,14 @@ struct lb_changes_opts {
  * this.
  */
 int lb_changes_open(struct lb_service *s, const struct lb_changes_opts *opts);
-/* NULL inside is fine. */
-void lb_changes_close(struct lb_saved_changes **c);
 
 /* Applies what was read, before any client is served. */
 void lb_changes_mark(struct lb_service *s);
-/* Notes <told>, which the previous daemon has gathered at the commit. NULL is fine. */
-void lb_changes_note(struct lb_service *s, json_t *told);
-/* Applies the rest, when all threads run. From now on changes are saved. */
-void lb_changes_restore(struct lb_service *s);
+/* Reports that <what> of the saved changes cannot be applied. A copy of the file is kept. */
+void lb_changes_refuse(struct lb_saved_changes *c, const char *what, const char *why);
 
 /* --- while the daemon serves: other threads too, without holding the service ------------------ */
 
-/* Returns all changes, with or without the <bans>. NULL: out of memory. */
-json_t *lb_changes_gather(struct lb_service *s, bool bans);
 /*
  * Returns "edits", "overrides" and the number of "bans" of <rule>, or of all rules if it is NULL.
  */

@@ -18,9 +18,13 @@
 #include "base/plural.h"
 #include "config/load.h"
 #include "loop/thread.h"
+#include "service/parts/admission.h"
+#include "service/parts/part.h"
+#include "tls/shared_tickets.h"
 
 /* Interval at which the names of peers are looked up. */
 #define LOOK_UP_MS    60000u
+#define WITHDRAW_MS   2000u
 #define WITHDRAW_LOOK 20u
 #define LATE_TRIES    250u
 #define LATE_WAIT_US  20000u
@@ -385,14 +389,15 @@ static int cluster_bind_late(struct lb_cluster *c)
 	return err;
 }
 
-int lb_cluster_open(struct lb_cluster **ret, const struct lb_config *config, bool bind)
+/* Reads the keys and binds the port, while the privileges are there. A takeover binds later. */
+static int cluster_open(struct lb_service *s, const struct lb_config *config)
 {
-	LB_AUTO(lb_cluster_close) struct lb_cluster *c = NULL;
+	struct lb_cluster *c;
 	int err;
 
 	if (!config->cluster.enabled)
 		return 0;
-	c = calloc(1, sizeof(*c));
+	c = s->cluster = calloc(1, sizeof(*c));
 	if (!c)
 		return -ENOMEM;
 	c->config = &config->cluster;
@@ -406,14 +411,28 @@ int lb_cluster_open(struct lb_cluster **ret, const struct lb_config *config, boo
 		return err;
 	}
 	err = cluster_open_gossip(c, config);
-	if (!err && bind)
+	if (!err && lb_service_state(s).role != LB_ROLE_TAKING_OVER)
 		err = cluster_bind_port(c);
 	if (err)
 		return err;
 	lb_timer_start(c->loop, &c->timer, 0);
 	lb_timer_start(c->loop, &c->tick, LB_SHARE_TICK_MS);
-	*ret = LB_TAKE_PTR(c);
 	return 0;
+}
+
+static int cluster_read_secrets(struct lb_service *s)
+{
+	return lb_tls_secrets_read(s->secrets, s->cluster ? s->cluster->config->key_file : NULL);
+}
+
+static int cluster_part_open(struct lb_service *s)
+{
+	int err = cluster_open(s, s->config);
+
+	s->nat.shared = lb_cluster_limits(s->cluster);
+	for (size_t i = 0; i < s->rules_count && !err; i++)
+		err = lb_admission_share(&s->rules[i], s->rules[i].config, s->nat.shared);
+	return err ?: cluster_read_secrets(s);
 }
 
 /* A flood of datagrams must not slow down clients, so this thread has a lower priority. */
@@ -441,30 +460,33 @@ int lb_cluster_start(struct lb_cluster *c)
 	return err;
 }
 
-void lb_cluster_silence(struct lb_cluster *c)
+/* Sends nothing any more, and frees the port: another process goes on under this node's name. */
+static void cluster_silence(struct lb_service *s)
 {
-	if (!c || !c->thread.runs)
+	if (!s->cluster || !s->cluster->thread.runs)
 		return;
-	lb_thread_stop(&c->thread);
-	lb_gossip_unbind(c->gossip);
+	lb_thread_stop(&s->cluster->thread);
+	lb_gossip_unbind(s->cluster->gossip);
 }
 
-void lb_cluster_renew(struct lb_cluster *c, const struct lb_config *config)
+/* Tells other nodes of the new configuration. The keys may have changed in the same file. */
+static void cluster_reloaded(struct lb_service *s)
 {
+	struct lb_cluster *c = s->cluster;
 	char why[LB_GOSSIP_WHY_MAX];
 
-	if (!c)
-		return;
-	lb_gossip_set_config(c->gossip, lb_cluster_config_hash(config));
-	if (c->config->key_file && lb_gossip_read_keys(c->gossip, c->config->key_file, why))
+	if (c)
+		lb_gossip_set_config(c->gossip, lb_cluster_config_hash(s->config));
+	if (c && c->config->key_file && lb_gossip_read_keys(c->gossip, c->config->key_file, why))
 		lb_err("cluster: %s; the old keys stay", why);
+	(void)cluster_read_secrets(s);
 }
 
 static void cluster_on_withdraw(struct lb_timer *t)
 {
 	struct lb_cluster *c = lb_container_of(t, struct lb_cluster, withdrawal);
 
-	if (lb_gossip_left(c->gossip) || ++c->looks > LB_CLUSTER_WITHDRAW_MS / WITHDRAW_LOOK)
+	if (lb_gossip_left(c->gossip) || ++c->looks > WITHDRAW_MS / WITHDRAW_LOOK)
 		lb_loop_stop(c->loop);
 	else
 		lb_timer_start(c->loop, &c->withdrawal, WITHDRAW_LOOK);
@@ -479,13 +501,15 @@ static void cluster_begin_withdrawal(void *arg)
 	lb_timer_start(c->loop, &c->withdrawal, 0);
 }
 
-void lb_cluster_close(struct lb_cluster **pc)
+/* Tells other nodes that this one leaves, for WITHDRAW_MS at most. Then ends the thread. */
+static void cluster_finish(struct lb_service *s)
 {
-	struct lb_cluster *c = *pc;
+	struct lb_cluster *c = LB_TAKE_PTR(s->cluster);
 
+	for (size_t i = 0; i < s->rules_count; i++)
+		lb_admission_share_connections(&s->rules[i], NULL, NULL);
 	if (!c)
 		return;
-	*pc = NULL;
 	if (c->thread.runs && lb_loop_post(c->loop, cluster_begin_withdrawal, c))
 		lb_loop_stop(c->loop);
 	lb_thread_join(&c->thread);
@@ -496,11 +520,6 @@ void lb_cluster_close(struct lb_cluster **pc)
 	lb_loop_free(c->loop);
 	free(c->peers);
 	free(c);
-}
-
-const char *lb_cluster_key_file(const struct lb_cluster *c)
-{
-	return c ? c->config->key_file : NULL;
 }
 
 struct lb_gossip *lb_cluster_gossip(const struct lb_cluster *c)
@@ -527,3 +546,10 @@ struct lb_limits *lb_cluster_limits(const struct lb_cluster *c)
 {
 	return c ? c->limits : NULL;
 }
+
+const struct lb_part lb_part_cluster = {
+	.cluster_ready = cluster_part_open,
+	.reloaded = cluster_reloaded,
+	.silence = cluster_silence,
+	.finish = cluster_finish,
+};

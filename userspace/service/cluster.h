@@ -16,38 +16,13 @@
 struct lb_cluster;
 
 /*
- * Reads the keys, and with <bind> also binds the port. Call this while the privileges are there.
- * Returns 0, with *ret NULL when the cluster is not enabled, or -errno after a message.
- */
-int lb_cluster_open(struct lb_cluster **ret, const struct lb_config *config, bool bind);
-/*
  * Starts the thread, and binds the port if that is still to be done. Returns 0, or -errno after a
  * message. NULL is fine.
  */
 int lb_cluster_start(struct lb_cluster *c);
-/*
- * Sends nothing any more, and frees the port, because another process goes on under this node's
- * name. NULL is fine.
- */
-void lb_cluster_silence(struct lb_cluster *c);
-/*
- * Call this after a reload. Tells other nodes of the new configuration, and reads the keys again,
- * which may have changed in the same file. If the file cannot be read, the log says so and the old
- * keys stay. NULL is fine.
- */
-void lb_cluster_renew(struct lb_cluster *c, const struct lb_config *config);
-/*
- * Tells other nodes that this one leaves, for LB_CLUSTER_WITHDRAW_MS at most. Then ends the thread
- * and frees <*c>. NULL inside is fine.
- */
-void lb_cluster_close(struct lb_cluster **c);
-
-#define LB_CLUSTER_WITHDRAW_MS 2000u
 
 /* A hash of what all nodes should have in common: all of <config> but `cluster` and `admin`. */
 uint32_t lb_cluster_config_hash(const struct lb_config *config);
-/* Returns the path of the file with the keys; NULL: there is none. <c> may be NULL. */
-const char *lb_cluster_key_file(const struct lb_cluster *c);
 /* <c> must not be NULL. Any thread. */
 struct lb_gossip *lb_cluster_gossip(const struct lb_cluster *c);
 /* The event loop of the cluster's thread, and this node's id. <c> must not be NULL. */

@@ -9,7 +9,6 @@
 #include <pthread.h>
 
 #include "loop/thread.h"
-#include "service/health_ports.h"
 #include "service/place.h"
 #include "service/process.h"
 #include "service/service.h"
@@ -75,6 +74,7 @@ struct lb_service {
 	const struct lb_config *first;  /* configuration of the start; borrowed, never freed here */
 	const struct lb_config *config; /* configuration in force */
 	struct lb_config_ref *source;   /* holds <config>; NULL: <config> is <first> */
+	struct lb_config *edited;       /* owns <first> if that has edits of lbctl */
 	/* name of the instance in the kernel: of programs and pins; borrowed, NULL: the default */
 	const char *name;
 	bool shares;                      /* other daemons may listen at the same addresses */
@@ -120,9 +120,16 @@ struct lb_service {
 	struct lb_replica_handlers *replica_handlers; /* NULL: the same */
 	struct lb_setup *setup;                       /* NULL: the same */
 	struct lb_exporter *exporter; /* NULL: metrics are not enabled, or not yet */
-	bool exporter_waits;          /* another daemon has the metrics address */
-	struct lb_admin *admin;       /* NULL: the admin socket is not enabled */
-	struct lb_health_ports health_ports;
+	struct {
+		int handed_fd;   /* the previous daemon's socket, until the commit; -1: none */
+		bool port_taken; /* by that daemon, perhaps at another address */
+		bool waits;      /* another daemon had the address at the start */
+	} metrics;
+	struct lb_admin *admin; /* NULL: the admin socket is not enabled */
+	struct lb_health_ports {
+		struct lb_health_socket *all;
+		size_t count;
+	} health_ports;
 
 	/* --- the host --- */
 	struct lb_host_watch watch;

@@ -41,7 +41,6 @@
 #include "tcp/nat/nat.h"
 #include "tcp/session/session.h"
 #include "tls/check.h"
-#include "tls/shared_tickets.h"
 #include "worker.h"
 
 /* Who learns what is wrong with the files, and what they change. */
@@ -257,8 +256,7 @@ static void reload_abandon(struct plan *p)
 		lb_backends_abort(p->s->backends, p->changes, p->count);
 	for (size_t i = 0; i < p->count; i++)
 		lb_rule_abort(p->s, &p->targets[i]);
-	lb_sticky_tables_abort(p->s);
-	lb_health_ports_settle(p->s);
+	LB_PARTS_UNWIND(p->s, abort);
 }
 
 /* --- commit ----------------------------------------------------------------------------------- */
@@ -355,9 +353,7 @@ static void reload_commit(struct plan *p)
 		if (c->admission.acl_changed && c->rule->acl)
 			reload_check_flows(s, c);
 	}
-	lb_health_ports_settle(s);
-	lb_cluster_renew(s->cluster, s->config);
-	(void)lb_tls_secrets_read(s->secrets, lb_cluster_key_file(s->cluster));
+	LB_PARTS_CALL(s, opening, settle);
 }
 
 /* --- the whole reload ------------------------------------------------------------------------- */
@@ -389,10 +385,10 @@ static int reload_load(struct lb_service *s, const struct lb_config_origin *orig
 		return err;
 	p.fresh = p.ref->config;
 	err = reload_compare(s, p.fresh, &t) ?: lb_config_keep_sharing(p.ref->config, s->config);
-	err = err ?: lb_sources_check(p.fresh) ?: LB_PARTS_TRY(s, prepare, p.fresh);
+	err = err ?: lb_sources_check(p.fresh);
 	if (err)
 		return err;
-	err = lb_health_ports_prepare(s, p.fresh, NULL) ?: reload_prepare(&p);
+	err = LB_PARTS_TRY(s, prepare, p.fresh) ?: reload_prepare(&p);
 	if (err) {
 		reload_abandon(&p);
 		return err;

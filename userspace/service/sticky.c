@@ -10,7 +10,7 @@
 #include "base/log.h"
 #include "config/shared.h"
 #include "rule/sticky.h"
-#include "service/internal.h"
+#include "service/parts/part.h"
 
 struct lb_sticky_entry {
 	struct lb_sticky_entry *next;
@@ -73,7 +73,8 @@ int lb_sticky_tables_prepare(struct lb_service *s, const struct lb_rule *rule,
 	return err;
 }
 
-void lb_sticky_tables_abort(struct lb_service *s)
+/* Frees the tables that a failed reload has made. */
+static void sticky_tables_abort(struct lb_service *s)
 {
 	while (s->sticky_tables && s->sticky_tables->state == STICKY_PREPARED)
 		sticky_tables_remove(&s->sticky_tables);
@@ -128,8 +129,13 @@ void lb_sticky_tables_sweep(struct lb_service *s)
 	}
 }
 
-void lb_sticky_tables_free(struct lb_service *s)
+static void sticky_tables_close(struct lb_service *s)
 {
 	while (s->sticky_tables)
 		sticky_tables_remove(&s->sticky_tables);
 }
+
+const struct lb_part lb_part_sticky_tables = {
+	.abort = sticky_tables_abort,
+	.close = sticky_tables_close,
+};

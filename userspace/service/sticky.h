@@ -16,8 +16,6 @@ struct lb_service;
  */
 int lb_sticky_tables_prepare(struct lb_service *s, const struct lb_rule *rule,
 			     const struct lb_rule_config *config, struct lb_sticky **ret);
-/* Frees the tables that a failed reload has made. */
-void lb_sticky_tables_abort(struct lb_service *s);
 /*
  * Gives <rule> the prepared table. The rule's new configuration and backends are in force. A rule
  * that changes its table brings its clients along.
@@ -28,6 +26,5 @@ void lb_sticky_tables_commit(struct lb_service *s, struct lb_rule *rule, struct 
  * two calls, the workers and the backends' thread must each have ended an event-loop iteration.
  */
 void lb_sticky_tables_sweep(struct lb_service *s);
-void lb_sticky_tables_free(struct lb_service *s);
 
 #endif

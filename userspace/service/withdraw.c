@@ -20,7 +20,8 @@
 #include "flow/visit.h"
 #include "service/cluster.h"
 #include "service/instance.h"
-#include "service/internal.h"
+#include "service/parts/part.h"
+#include "service/ready.h"
 #include "service/survival.h"
 
 #define STEP_MS 250u
@@ -564,51 +565,55 @@ void lb_withdraw_report(struct lb_withdrawal *w, struct lb_withdraw_report *ret)
 /* --- takeovers -------------------------------------------------------------------------------- */
 
 /* A leave that a stop has begun ends with its daemon. */
-json_t *lb_withdraw_export(struct lb_withdrawal *w)
+static int withdraw_save(struct lb_service *s, const struct lb_parcel *p)
 {
+	struct lb_withdrawal *w = s->withdrawal;
 	struct lb_withdraw_report r;
+	json_t *j;
 
 	if (!w)
-		return NULL;
+		return 0;
 	lb_withdraw_report(w, &r);
-	return json_pack("{s:b,s:i,s:I,s:I,s:b,s:I,s:I}", "tracked",
-			 withdraw_is_tracked(w, lb_clock_ms()), "phase",
-			 w->plan.stops ? LB_WITHDRAW_NONE : (int)r.phase, "since_ms",
-			 (json_int_t)r.since_ms, "cut_in_ms",
-			 r.cut_in_ms < LB_DRAIN_OPEN ? (json_int_t)r.cut_in_ms : -1, "never",
-			 r.cut_in_ms == LB_DRAIN_NEVER, "closed", (json_int_t)r.closed, "cut",
-			 (json_int_t)r.cut);
+	j = json_pack("{s:b,s:i,s:I,s:I,s:b,s:I,s:I}", "tracked",
+		      withdraw_is_tracked(w, lb_clock_ms()), "phase",
+		      w->plan.stops ? LB_WITHDRAW_NONE : (int)r.phase, "since_ms",
+		      (json_int_t)r.since_ms, "cut_in_ms",
+		      r.cut_in_ms < LB_DRAIN_OPEN ? (json_int_t)r.cut_in_ms : -1, "never",
+		      r.cut_in_ms == LB_DRAIN_NEVER, "closed", (json_int_t)r.closed, "cut",
+		      (json_int_t)r.cut);
+	(void)lb_parcel_put(p, "settled", json_boolean(lb_ready_is_settled(s)));
+	return lb_parcel_put(p, "leave", j);
 }
 
-static uint64_t withdraw_number(const json_t *told, const char *key)
+static int withdraw_restore(struct lb_service *s, const struct lb_parcel *p)
 {
-	return (uint64_t)MAX(json_integer_value(json_object_get(told, key)), 0);
-}
-
-void lb_withdraw_import(struct lb_withdrawal *w, const json_t *told)
-{
-	const uint64_t phase = withdraw_number(told, "phase");
+	struct lb_withdrawal *w = s->withdrawal;
+	const json_t *told = json_object_get(p->json, "leave");
+	const uint64_t phase = lb_parcel_number_at(told, "phase");
 
 	if (json_is_true(json_object_get(told, "tracked")))
 		lb_withdraw_note_probe(w);
+	if (!json_is_false(json_object_get(p->json, "settled")))
+		lb_ready_assume_settled(s);
 	if (!w || !phase)
-		return;
+		return 0;
 	pthread_mutex_lock(&w->lock);
 	withdraw_start(w, (enum lb_withdraw_phase)MIN(phase, LB_WITHDRAW_RELEASING));
-	w->begun_ms -= MIN(withdraw_number(told, "since_ms"), w->begun_ms);
-	w->closed = withdraw_number(told, "closed");
-	w->cut = withdraw_number(told, "cut");
+	w->begun_ms -= MIN(lb_parcel_number_at(told, "since_ms"), w->begun_ms);
+	w->closed = lb_parcel_number_at(told, "closed");
+	w->cut = lb_parcel_number_at(told, "cut");
 	if (json_is_true(json_object_get(told, "never")))
 		withdraw_set_deadline(w, LB_DRAIN_NEVER);
 	else if (json_integer_value(json_object_get(told, "cut_in_ms")) >= 0)
-		withdraw_set_deadline(w, withdraw_number(told, "cut_in_ms"));
+		withdraw_set_deadline(w, lb_parcel_number_at(told, "cut_in_ms"));
 	pthread_mutex_unlock(&w->lock);
 	lb_info("leave: this node goes on leaving");
+	return 0;
 }
 
 /* --- create and free -------------------------------------------------------------------------- */
 
-int lb_withdraw_open(struct lb_service *s)
+static int withdraw_open(struct lb_service *s)
 {
 	LB_AUTO_FREE struct lb_withdrawal *w = NULL;
 
@@ -629,12 +634,20 @@ int lb_withdraw_open(struct lb_service *s)
 	return 0;
 }
 
-void lb_withdraw_close(struct lb_withdrawal **w)
+static void withdraw_close(struct lb_service *s)
 {
-	if (!*w)
+	if (!s->withdrawal)
 		return;
-	lb_cleanup_close(&(*w)->fd);
-	pthread_mutex_destroy(&(*w)->lock);
-	free((*w)->clients);
-	free(LB_TAKE_PTR(*w));
+	lb_cleanup_close(&s->withdrawal->fd);
+	pthread_mutex_destroy(&s->withdrawal->lock);
+	free(s->withdrawal->clients);
+	free(LB_TAKE_PTR(s->withdrawal));
 }
+
+const struct lb_part lb_part_withdrawal = {
+	.cluster_ready = withdraw_open,
+	.occasions = LB_AT_COMMIT,
+	.save = withdraw_save,
+	.restore = withdraw_restore,
+	.close = withdraw_close,
+};

@@ -10,8 +10,6 @@
 #ifndef LB_SERVICE_WITHDRAW_H
 #define LB_SERVICE_WITHDRAW_H
 
-#include <jansson.h>
-
 #include "service/withdraw_plan.h"
 
 #define LB_WITHDRAW_TEXT_MAX 320
@@ -51,10 +49,6 @@ const char *lb_withdraw_undo(struct lb_withdrawal *w);
 
 /* --- the main thread -------------------------------------------------------------------------- */
 
-/* Sets s->withdrawal if the node has shared addresses. Returns 0, or -errno after a message. */
-int lb_withdraw_open(struct lb_service *s);
-void lb_withdraw_close(struct lb_withdrawal **w);
-
 /* Returns a descriptor that is readable when lb_withdraw_look() has new work; or -1. */
 int lb_withdraw_fd(const struct lb_withdrawal *w);
 /* Takes a step if one is due. Returns in how many ms to call this again; -1: never. */
@@ -71,9 +65,5 @@ bool lb_withdraw_holds_stop(struct lb_withdrawal *w);
 bool lb_withdraw_has_hope(const struct lb_withdrawal *w);
 /* Ends all flows that no other node could continue. */
 void lb_withdraw_end_bound(struct lb_withdrawal *w);
-
-/* What the next daemon has to know in a takeover. NULL: nothing. */
-json_t *lb_withdraw_export(struct lb_withdrawal *w);
-void lb_withdraw_import(struct lb_withdrawal *w, const json_t *told);
 
 #endif

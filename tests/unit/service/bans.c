@@ -99,17 +99,32 @@ static void add(struct lb_ban ban)
 	assert_true(lb_bans_add(&service, &ban) >= 0);
 }
 
+static json_t *save(enum lb_occasion at)
+{
+	json_auto_t *root = json_object();
+
+	assert_int_equal(lb_part_bans.save(&service, &(struct lb_parcel){at, root}), 0);
+	return json_incref(json_object_get(root, "bans"));
+}
+
+static void restore(enum lb_occasion at, json_t *bans)
+{
+	json_auto_t *root = json_pack("{s:O}", "bans", bans);
+
+	assert_int_equal(lb_part_bans.restore(&service, &(struct lb_parcel){at, root}), 0);
+}
+
 /*
  * Lets another service take over with <offer> and the updates. Returns the number of the updates.
  */
 static size_t take_over(json_t *offer, const char *want)
 {
-	json_t *updates = lb_bans_export_updates(&service);
+	json_t *updates = save(LB_AT_COMMIT);
 	size_t count = json_array_size(json_object_get(updates, "changed"));
 
 	lb_part_bans.close(&service);
-	assert_int_equal(lb_bans_import(&service, offer), 0);
-	lb_bans_take_over(&service, updates);
+	restore(LB_AT_OFFER, offer);
+	restore(LB_AT_COMMIT, updates);
 	json_decref(offer);
 	json_decref(updates);
 	assert_export(want);
@@ -123,7 +138,8 @@ static void only_the_changes_since_the_offer_follow_it(void **state)
 
 	add(lifted);
 	add(ban_of("10.0.0.1", "shortened", LB_BAN_FOREVER));
-	offer = lb_bans_offer(&service);
+	offer = save(LB_AT_OFFER);
+	json_decref(save(LB_AT_FILE));
 	assert_int_equal(lb_bans_unban(&service, &lifted.prefix, NULL, "lifted"), 1);
 	add(ban_of("10.0.0.1", "shortened", 1000));
 	add(ban_of("10.0.0.2", "new", LB_BAN_FOREVER));

@@ -1,16 +1,17 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See backends.h. Where the new configuration file differs from the old one, the new file counts,
- * not what lbctl had changed.
+ * Carries what is known of backends, and what lbctl has changed, to the next daemon. Rules and
+ * backends are found by name, and backends also by address. A weight or drain that lbctl has
+ * changed counts only if the files of both daemons say the same about it. Main thread; waits for
+ * the thread that watches the backends.
  */
-#include "daemon/upgrade/backends.h"
-
 #include "backend/failover/backends.h"
 #include "backend/failover/drain.h"
 #include "backend/failover/health.h"
 #include "backend/failover/rebalance.h"
 #include "base/log.h"
 #include "base/server_addr.h"
+#include "daemon/upgrade/state.h"
 
 /*
  * Beside the entries of a rule, this key lists the draining backends that have flows. It serves for
@@ -23,14 +24,6 @@ struct work {
 	json_t *all;
 	void (*fn)(struct work *w, struct lb_rule *rule, json_t *entries);
 };
-
-const char *lb_takeover_full_name(const struct lb_rule *rule, char name[LB_TAKEOVER_FULL_NAME_MAX])
-{
-	(void)snprintf(name, LB_TAKEOVER_FULL_NAME_MAX, "%s%s%s",
-		       rule->of ? rule->of->config->name : "", rule->of ? "/" : "",
-		       rule->config->name);
-	return name;
-}
 
 /* --- out -------------------------------------------------------------------------------------- */
 
@@ -110,13 +103,6 @@ static void takeover_backends_write_rule(struct work *w, struct lb_rule *rule, j
 
 /* --- in --------------------------------------------------------------------------------------- */
 
-static uint64_t takeover_backends_number(const json_t *j, const char *key)
-{
-	json_int_t n = json_integer_value(json_object_get(j, key));
-
-	return n > 0 ? (uint64_t)n : 0;
-}
-
 static bool takeover_backends_is_true(const json_t *j, const char *key)
 {
 	return json_is_true(json_object_get(j, key));
@@ -125,9 +111,9 @@ static bool takeover_backends_is_true(const json_t *j, const char *key)
 static void takeover_backends_read_weight(const struct lb_rule *rule, struct lb_backend *b,
 					  const json_t *entry)
 {
-	uint64_t weight = takeover_backends_number(entry, "weight");
+	uint64_t weight = lb_parcel_number_at(entry, "weight");
 
-	if (takeover_backends_number(entry, "file_weight") != b->config->weight || !weight ||
+	if (lb_parcel_number_at(entry, "file_weight") != b->config->weight || !weight ||
 	    weight > LB_WEIGHT_UNIT * 256u ||
 	    lb_backend_whole_weight(b, (uint32_t)weight) == b->whole_weight)
 		return;
@@ -139,7 +125,7 @@ static void takeover_backends_read_weight(const struct lb_rule *rule, struct lb_
 static uint64_t takeover_backends_drain_ms(const json_t *at)
 {
 	if (json_is_integer(json_object_get(at, "drain_ms")))
-		return takeover_backends_number(at, "drain_ms");
+		return lb_parcel_number_at(at, "drain_ms");
 	return takeover_backends_is_true(at, "drain_closes_idle") ? LB_DRAIN_OPEN : LB_DRAIN_NEVER;
 }
 
@@ -179,14 +165,14 @@ static void takeover_backends_read_drain(struct work *w, const struct lb_rule *r
 	if (!ms)
 		return;
 	(void)lb_drain_begin(drains, rule, b, takeover_backends_drain_ms(at), true);
-	if (takeover_backends_number(entry, "out") & LB_BACKEND_DRAINS)
+	if (lb_parcel_number_at(entry, "out") & LB_BACKEND_DRAINS)
 		b->entry->out |= LB_BACKEND_DRAINS;
 }
 
 static void takeover_backends_read_disabled(const struct lb_rule *rule, struct lb_backend *b,
 					    const json_t *entry, const json_t *at)
 {
-	if (takeover_backends_number(entry, "out") & LB_BACKEND_DISABLED)
+	if (lb_parcel_number_at(entry, "out") & LB_BACKEND_DISABLED)
 		b->entry->out |= LB_BACKEND_DISABLED;
 	if (!takeover_backends_is_true(at, "disabled") || b->out & LB_BACKEND_DISABLED)
 		return;
@@ -203,9 +189,9 @@ static void takeover_backends_read_backend(struct work *w, const struct lb_rule 
 	const struct lb_health_known known = {
 		.asked = takeover_backends_is_true(at, "asked"),
 		.up = takeover_backends_is_true(at, "up"),
-		.ejected_ms = takeover_backends_number(at, "ejected_ms"),
-		.ejected_times = (uint32_t)takeover_backends_number(at, "ejected_times"),
-		.slow_ms = takeover_backends_number(at, "slow_ms"),
+		.ejected_ms = lb_parcel_number_at(at, "ejected_ms"),
+		.ejected_times = (uint32_t)lb_parcel_number_at(at, "ejected_times"),
+		.slow_ms = lb_parcel_number_at(at, "slow_ms"),
 	};
 
 	takeover_backends_read_weight(rule, b, entry);
@@ -258,19 +244,26 @@ static void takeover_backends_do_all(void *arg)
 	}
 }
 
-json_t *lb_takeover_backends_write(struct lb_backends *b)
+static int takeover_backends_save(struct lb_service *s, const struct lb_parcel *p)
 {
-	struct work w = {.backends = b, .all = json_object(), .fn = takeover_backends_write_rule};
+	struct work w = {s->backends, json_object(), takeover_backends_write_rule};
 
 	if (w.all)
-		lb_backends_call(b, takeover_backends_do_all, &w);
-	return w.all;
+		lb_backends_call(s->backends, takeover_backends_do_all, &w);
+	return lb_parcel_put(p, "watched", w.all);
 }
 
-void lb_takeover_backends_read(struct lb_backends *b, const json_t *all)
+static int takeover_backends_restore(struct lb_service *s, const struct lb_parcel *p)
 {
-	struct work w = {.backends = b, .all = (json_t *)all, .fn = takeover_backends_read_rule};
+	struct work w = {s->backends, json_object_get(p->json, "watched"),
+			 takeover_backends_read_rule};
 
-	if (json_is_object(all))
-		lb_backends_call(b, takeover_backends_do_all, &w);
+	lb_backends_call(s->backends, takeover_backends_do_all, &w);
+	return 0;
 }
+
+const struct lb_part lb_part_backends = {
+	.occasions = LB_AT_COMMIT,
+	.save = takeover_backends_save,
+	.restore = takeover_backends_restore,
+};

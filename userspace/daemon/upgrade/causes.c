@@ -1,13 +1,17 @@
 /* SPDX-License-Identifier: MIT */
-/* See causes.h. Both daemons read the same lb_clock_ms(), so times go over as they are. */
-#include "daemon/upgrade/causes.h"
-
+/*
+ * Hands over why backends are as they are, and since when (backend/causes.h). Earlier versions
+ * send and read nothing of it. Both daemons read the same lb_clock_ms(), so times go over as they
+ * are. They are restored after the backends have got their marks.
+ */
 #include <stdio.h>
 
 #include "backend/pool.h"
 #include "base/server_addr.h"
+#include "daemon/upgrade/state.h"
 #include "rule/rule.h"
 #include "tcp/session/way_back_probes.h"
+#include "worker.h"
 
 static json_t *takeover_causes_pack(const struct lb_causes *causes)
 {
@@ -38,13 +42,6 @@ static json_t *takeover_causes_pack_backend(struct lb_backend *b)
 	return j;
 }
 
-static uint64_t takeover_causes_number(const json_t *j, const char *key)
-{
-	json_int_t n = json_integer_value(json_object_get(j, key));
-
-	return n > 0 ? (uint64_t)n : 0;
-}
-
 static void takeover_causes_unpack_text(const json_t *j, const char *key, char to[LB_CAUSE_MAX])
 {
 	const char *text = json_string_value(json_object_get(j, key));
@@ -55,12 +52,12 @@ static void takeover_causes_unpack_text(const json_t *j, const char *key, char t
 static const struct lb_causes_record *takeover_causes_unpack(const json_t *j,
 							     struct lb_causes_record *r)
 {
-	*r = (struct lb_causes_record){.changed_ms = takeover_causes_number(j, "changed_ms")};
+	*r = (struct lb_causes_record){.changed_ms = lb_parcel_number_at(j, "changed_ms")};
 	takeover_causes_unpack_text(j, "asked", r->asked);
 	takeover_causes_unpack_text(j, "flow", r->flow);
 	takeover_causes_unpack_text(j, "source", r->source);
 	for (enum lb_trouble t = 0; t < LB_TROUBLES_MAX_; t++)
-		r->since_ms[t] = takeover_causes_number(j, lb_trouble_word(t));
+		r->since_ms[t] = lb_parcel_number_at(j, lb_trouble_word(t));
 	return r;
 }
 
@@ -87,7 +84,8 @@ static void takeover_causes_let_go(struct held *h)
 	lb_pool_rows_free(&h->rows, h->rows_count);
 }
 
-json_t *lb_takeover_causes_write(const struct lb_rule *rule)
+/* Returns an object with a member for each entry of <rule>. Without memory some are missing. */
+static json_t *takeover_causes_write(const struct lb_rule *rule)
 {
 	struct held h = takeover_causes_hold(rule);
 	json_t *entries = json_object();
@@ -122,8 +120,9 @@ static void takeover_causes_resume(struct lb_flow_env *env, const struct lb_rule
 		lb_way_back_resume(env, rule, b, &client);
 }
 
-void lb_takeover_causes_read(struct lb_flow_env *env, const struct lb_rule *rule,
-			     const json_t *entries)
+/* Runs in the worker with <env>, which goes on probing the backends without a way back. */
+static void takeover_causes_read(struct lb_flow_env *env, const struct lb_rule *rule,
+				 const json_t *entries)
 {
 	struct held h = takeover_causes_hold(rule);
 	struct lb_causes_record was;
@@ -134,7 +133,7 @@ void lb_takeover_causes_read(struct lb_flow_env *env, const struct lb_rule *rule
 
 		if (j)
 			lb_causes_restore_entry(h.rows[i].entry, takeover_causes_unpack(j, &was),
-						takeover_causes_number(j, "changed_s"));
+						lb_parcel_number_at(j, "changed_s"));
 	}
 	for (uint32_t i = 0; i < h.backends_count; i++) {
 		struct lb_backend *b = h.backends[i];
@@ -147,3 +146,51 @@ void lb_takeover_causes_read(struct lb_flow_env *env, const struct lb_rule *rule
 	}
 	takeover_causes_let_go(&h);
 }
+
+static int takeover_causes_save(struct lb_service *s, const struct lb_parcel *p)
+{
+	json_t *j = json_object();
+	char name[LB_TAKEOVER_FULL_NAME_MAX];
+
+	lb_service_hold(s);
+	for (size_t i = 0; i < s->rules_count; i++)
+		if (s->rules[i].config && !lb_service_is_gone(s, i))
+			json_object_set_new(j, lb_takeover_full_name(&s->rules[i], name),
+					    takeover_causes_write(&s->rules[i]));
+	lb_service_let_go(s);
+	return lb_parcel_put(p, "causes", j);
+}
+
+struct told_causes {
+	const struct lb_service *service;
+	const json_t *rules;
+};
+
+static void takeover_causes_read_all(struct lb_worker *w, uint32_t index, void *arg)
+{
+	const struct told_causes *told = arg;
+	const struct lb_service *s = told->service;
+	char name[LB_TAKEOVER_FULL_NAME_MAX];
+
+	for (const struct lb_rule *rule = s->rules; rule < s->rules + s->rules_count; rule++)
+		if (rule->config && !lb_service_is_gone(s, rule->index))
+			takeover_causes_read(
+				lb_worker_env(w), rule,
+				json_object_get(told->rules, lb_takeover_full_name(rule, name)));
+}
+
+static int takeover_causes_restore(struct lb_service *s, const struct lb_parcel *p)
+{
+	struct told_causes told = {s, json_object_get(p->json, "causes")};
+
+	lb_service_hold(s);
+	lb_workers_do(s->workers, 1, takeover_causes_read_all, &told);
+	lb_service_let_go(s);
+	return 0;
+}
+
+const struct lb_part lb_part_causes = {
+	.occasions = LB_AT_COMMIT,
+	.save = takeover_causes_save,
+	.restore = takeover_causes_restore,
+};

@@ -8,9 +8,7 @@
 #include "daemon/upgrade/names.h"
 
 #include <errno.h>
-#include <jansson.h>
 #include <string.h>
-#include <sys/mman.h>
 
 #include "backend/discovery/name.h"
 #include "backend/discovery/srv.h"
@@ -18,7 +16,7 @@
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "base/server_addr.h"
-#include "daemon/upgrade/wire.h"
+#include "daemon/upgrade/state.h"
 
 #define QUESTION_BYTES 2048
 
@@ -95,13 +93,10 @@ static void takeover_names_write_all(void *arg)
 
 int lb_takeover_names_write(struct lb_backends *b)
 {
-	struct work w = {.names = lb_backends_names(b), .all = json_object()};
-	LB_AUTO_FREE char *text = NULL;
+	json_auto_t *all = json_object();
 
-	lb_backends_call(b, takeover_names_write_all, &w);
-	text = json_dumps(w.all, JSON_COMPACT);
-	json_decref(w.all);
-	return text ? lb_takeover_seal("l4lb-names", text, strlen(text)) : -ENOMEM;
+	lb_backends_call(b, takeover_names_write_all, &(struct work){lb_backends_names(b), all});
+	return lb_takeover_seal_json("l4lb-names", all);
 }
 
 /* --- in --------------------------------------------------------------------------------------- */
@@ -177,14 +172,9 @@ static void takeover_names_read_one(void *arg, struct lb_name *n, const struct l
 
 void lb_takeover_names_read(struct lb_backends *b, int fd, bool confirm)
 {
-	size_t size;
-	void *text = fd < 0 ? NULL : lb_takeover_map(fd, LB_TAKEOVER_STATE_MAX, &size);
-	struct work w = {.names = lb_backends_names(b), .confirm = confirm};
+	json_auto_t *all = lb_takeover_load_json(fd);
+	struct work w = {lb_backends_names(b), all, confirm};
 
-	if (!text)
-		return;
-	w.all = json_loadb(text, size, 0, NULL);
-	munmap(text, size);
-	lb_names_each(w.names, takeover_names_read_one, &w);
-	json_decref(w.all);
+	if (all)
+		lb_names_each(w.names, takeover_names_read_one, &w);
 }

@@ -21,7 +21,6 @@
 #include <openssl/crypto.h>
 
 #include "admin/admin.h"
-#include "admin/exporter.h"
 #include "admin/socket.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
@@ -29,10 +28,8 @@
 #include "base/notify.h"
 #include "daemon/upgrade/flows.h"
 #include "daemon/upgrade/names.h"
-#include "daemon/upgrade/rates.h"
 #include "daemon/upgrade/release.h"
 #include "daemon/upgrade/state.h"
-#include "daemon/upgrade/sticky.h"
 #include "daemon/upgrade/udp.h"
 #include "daemon/upgrade/wire.h"
 #include "service/instance.h"
@@ -204,9 +201,6 @@ static int offer_send_listeners(struct lb_takeover_offer *o)
 	/* The workers run one after the other, because they share <b>. */
 	for (uint32_t i = 0; i < o->service->workers_count; i++)
 		lb_workers_do(&o->service->workers[i], 1, offer_add_listeners, &b);
-	for (size_t i = 0; i < o->service->health_ports.count; i++)
-		offer_add_listener(&b, &o->service->health_ports.all[i].addr,
-				   o->service->health_ports.all[i].fd);
 	offer_send_batch(&b);
 	return b.err;
 }
@@ -221,8 +215,6 @@ static int offer_find_own(const struct lb_takeover_offer *o, enum lb_takeover_wh
 		return s->shares ? -1 : lb_instance_fd(s->instance);
 	case LB_TAKEOVER_ADMIN:
 		return s->admin && !s->shares ? lb_admin_fd(s->admin) : -1;
-	case LB_TAKEOVER_METRICS:
-		return s->exporter ? lb_exporter_fd(s->exporter) : -1;
 	case LB_TAKEOVER_SOCKET:
 		return o->socket.fd;
 	case LB_TAKEOVER_PINS_ROOT:
@@ -246,19 +238,13 @@ static int offer_find_own(const struct lb_takeover_offer *o, enum lb_takeover_wh
 static int offer_send_own(struct lb_takeover_offer *o)
 {
 	LB_AUTO_CLOSE int names = lb_takeover_names_write(o->service->backends);
-	LB_AUTO_CLOSE int edits = lb_takeover_edits_write(o->service);
+	LB_AUTO_CLOSE int edits = lb_takeover_state_write(o->service, LB_AT_OFFER, o->peer);
 	int err = edits < 0 ? edits : 0;
 
-	for (uint32_t what = 1; what < LB_TAKEOVER_WHAT_MAX_ && !err; what++) {
-		const struct lb_takeover_own own = {.what = what};
-		int fd = what == LB_TAKEOVER_NAMES   ? names
-			 : what == LB_TAKEOVER_EDITS ? edits
-						     : offer_find_own(o, what);
-
-		if (fd >= 0)
-			err = lb_takeover_send(o->peer, LB_TAKEOVER_OWN, &own, sizeof(own), &fd, 1);
-	}
-	return err;
+	for (uint32_t what = 1; what < LB_TAKEOVER_WHAT_MAX_ && !err; what++)
+		err = lb_takeover_send_own(o->peer, what, offer_find_own(o, what));
+	err = err ?: lb_takeover_send_own(o->peer, LB_TAKEOVER_NAMES, names);
+	return err ?: lb_takeover_send_own(o->peer, LB_TAKEOVER_EDITS, edits);
 }
 
 static int offer_send_offer(struct lb_takeover_offer *o)
@@ -372,20 +358,16 @@ static int offer_send_ports_ahead(struct lb_takeover_offer *o, uint32_t *sent)
 /* Sends what must not change any more, and then YOURS. <ports>: how many are sent. */
 static int offer_send_rest(struct lb_takeover_offer *o, bool takes_udp, uint32_t ports, int state)
 {
-	int err = 0;
+	struct lb_parcel p = {LB_AT_CLIENTS, .peer = o->peer, .hello = &o->them};
+	int err = lb_parts_save(o->service, &p);
 
-	lb_takeover_sticky_freeze(o->service, true);
-	if (takes_udp)
+	if (!err && takes_udp)
 		lb_takeover_udp_pause(o->service, true);
-	if (o->them.knows_sticky)
-		err = lb_takeover_sticky_send(o->service, o->peer);
+	p.at = LB_AT_PAUSE;
+	err = err ?: lb_parts_save(o->service, &p);
 	if (!err && takes_udp)
 		err = lb_takeover_udp_send(o->service, o->peer, &ports);
-	if (!err)
-		err = lb_takeover_send(o->peer, LB_TAKEOVER_YOURS, NULL, 0, &state, 1);
-	if (err)
-		lb_takeover_sticky_freeze(o->service, false);
-	return err;
+	return err ?: lb_takeover_send(o->peer, LB_TAKEOVER_YOURS, NULL, 0, &state, 1);
 }
 
 static void offer_on_taken(struct lb_takeover_offer *o)
@@ -408,14 +390,11 @@ static void offer_on_taken(struct lb_takeover_offer *o)
 		return;
 	}
 	lb_release_prepare_finish(o->service);
-	state = lb_takeover_state_write(o->service, false);
-	err = state < 0 ? state : 0;
+	state = lb_takeover_state_write(o->service, LB_AT_COMMIT, o->peer);
 	/* If the other daemon has ended by now, sending fails, and nothing has changed. */
-	if (!err)
-		err = lb_takeover_rates_send(o->service, o->peer);
-	if (!err)
-		err = offer_send_rest(o, takes_udp, ports, state);
+	err = state < 0 ? state : offer_send_rest(o, takes_udp, ports, state);
 	if (err) {
+		LB_PARTS_UNWIND(o->service, abort);
 		lb_service_unclaim_commit(o->service);
 		offer_give_up_for(o, err);
 		return;
@@ -529,7 +508,7 @@ void lb_takeover_offer_tell(struct lb_takeover_offer *o, uint64_t cut_at_ms)
 	drains.flows = lb_service_flows(o->service);
 	drains.cut_in_ms = cut_at_ms > now ? cut_at_ms - now : 0;
 	(void)lb_takeover_send(o->peer, LB_TAKEOVER_DRAINS, &drains, sizeof(drains), NULL, 0);
-	state = lb_takeover_state_write(o->service, true);
+	state = lb_takeover_state_write(o->service, LB_AT_DRAIN, o->peer);
 	if (state >= 0)
 		(void)lb_takeover_send(o->peer, LB_TAKEOVER_STATE, NULL, 0, &state, 1);
 }

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* See rates.h. A takeover must never give a client a token again that the client has spent. */
-#include "daemon/upgrade/rates.h"
-
+/*
+ * Carries the tokens of clients (limits/rate_limit.h) from one daemon to the next, in one message
+ * for each rule. A takeover must never give a client a token again that the client has spent.
+ */
 #include <string.h>
 #include <sys/mman.h>
 
@@ -9,7 +10,7 @@
 #include "base/clock.h"
 #include "daemon/upgrade/wire.h"
 #include "rule/limits/rate_limit.h"
-#include "service/internal.h"
+#include "service/parts/part.h"
 
 /*
  * Sends the tokens of one rule's clients. If memory is short, they are not sent, and the clients
@@ -30,13 +31,13 @@ static int takeover_rates_send_rule(const struct lb_rule *rule, int to)
 	return fd < 0 ? 0 : lb_takeover_send(to, LB_TAKEOVER_RATES, &name, sizeof(name), &fd, 1);
 }
 
-int lb_takeover_rates_send(struct lb_service *s, int fd)
+static int takeover_rates_save(struct lb_service *s, const struct lb_parcel *p)
 {
 	int err = 0;
 
 	for (size_t i = 0; i < s->rules_count && !err; i++)
 		if (s->rules[i].config && s->rules[i].rate_limit && !lb_service_is_gone(s, i))
-			err = takeover_rates_send_rule(&s->rules[i], fd);
+			err = takeover_rates_send_rule(&s->rules[i], p->peer);
 	return err;
 }
 
@@ -53,14 +54,23 @@ static void takeover_rates_take(struct lb_rate_limit *limit, int fd)
 	munmap(all, size);
 }
 
-void lb_takeover_rates_take(struct lb_service *s, const struct lb_takeover_message *m)
+static int takeover_rates_restore(struct lb_service *s, const struct lb_parcel *p)
 {
 	struct lb_takeover_rule name;
 
-	memcpy(&name, m->body, sizeof(name));
+	if (p->message->kind != LB_TAKEOVER_RATES)
+		return 0;
+	memcpy(&name, p->message->body, sizeof(name));
 	name.name[sizeof(name.name) - 1] = '\0';
 	for (size_t i = 0; i < s->rules_count; i++)
 		if (s->rules[i].config && s->rules[i].rate_limit &&
 		    !strcmp(s->rules[i].config->name, name.name))
-			takeover_rates_take(s->rules[i].rate_limit, m->fds[0]);
+			takeover_rates_take(s->rules[i].rate_limit, p->message->fds[0]);
+	return 0;
 }
+
+const struct lb_part lb_part_rates = {
+	.occasions = LB_AT_CLIENTS,
+	.save = takeover_rates_save,
+	.restore = takeover_rates_restore,
+};

@@ -5,12 +5,10 @@
 #include "daemon/upgrade/release.h"
 
 #include "admin/admin.h"
-#include "admin/exporter.h"
 #include "backend/failover/backends.h"
 #include "base/cleanup.h"
 #include "daemon/upgrade/udp.h"
 #include "daemon/upgrade/wire.h"
-#include "service/cluster.h"
 #include "service/instance.h"
 #include "service/internal.h"
 #include "service/parts/part.h"
@@ -32,8 +30,6 @@ void lb_release_undo(struct lb_service *s)
 {
 	if (s->admin)
 		lb_admin_stay(s->admin);
-	if (s->exporter)
-		lb_exporter_resume(s->exporter);
 	lb_service_step(s, LB_ON_THAW);
 }
 
@@ -86,9 +82,6 @@ void lb_release_prepare_finish(struct lb_service *s)
 	/* The first ban or drain that the other daemon gets must reach the flows here too. */
 	if (s->admin && !s->shares)
 		lb_admin_prepare_hand_over(s->admin, release_lingers(s));
-	/* A later scrape could show more than the counters that the other daemon begins with. */
-	if (s->exporter)
-		lb_exporter_pause(s->exporter);
 }
 
 void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_takeover_taken *taken,
@@ -102,9 +95,7 @@ void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_ta
 		lb_admin_hand_over(s->admin);
 	}
 	lb_release_listeners(s, keeps, keeps_count);
-	lb_cluster_silence(s->cluster);
-	if (s->exporter)
-		lb_exporter_hand_over(s->exporter);
+	LB_PARTS_UNWIND(s, silence);
 	lb_takeover_udp_hand_over(s, taken->has[LB_TAKEOVER_UDP_FLOWS]);
 	if (s->rendezvous) {
 		lb_rendezvous_set_stopping(s->rendezvous, false);
@@ -114,5 +105,5 @@ void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_ta
 		lb_instance_hand_over(s->instance);
 	}
 	LB_PARTS_UNWIND(s, hand_over);
-	lb_health_ports_close(s);
+	LB_PARTS_CALL(s, opening, settle);
 }

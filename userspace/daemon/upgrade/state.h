@@ -8,33 +8,22 @@
 #ifndef LB_UPGRADE_STATE_H
 #define LB_UPGRADE_STATE_H
 
-#include <jansson.h>
-#include <stdbool.h>
+#include "service/parts/part.h"
 
-struct lb_service;
-
-/*
- * Writes the whole state, or with <counters> only the counters, which change until the last flow
- * ends. Returns the descriptor of the memfd, or -errno.
- */
-int lb_takeover_state_write(struct lb_service *s, bool counters);
-/*
- * Reads <fd> into <s>; with <counters> only the counters. Returns 0; -EPROTO: <fd> holds no state,
- * or is not sealed; or -ENOMEM.
- */
-int lb_takeover_state_read(struct lb_service *s, int fd, bool counters);
-
-/*
- * What lbctl has changed comes twice: the next daemon needs the bans and the edits before it
- * builds its rules. The first function returns a memfd or -errno, the second its JSON or NULL.
- */
-int lb_takeover_edits_write(struct lb_service *s);
-json_t *lb_takeover_edits_read(int fd);
-
+/* Lets the parts save; they may send to <peer> too. Returns the memfd, or -errno. */
+int lb_takeover_state_write(struct lb_service *s, enum lb_occasion at, int peer);
+/* Lets the parts restore. Returns 0; -EPROTO: <fd> holds no state, or is not sealed; or -ENOMEM. */
+int lb_takeover_state_read(struct lb_service *s, int fd, enum lb_occasion at);
 /* Call this when the previous daemon has ended: it has no flows any more. */
 void lb_takeover_state_end(struct lb_service *s);
 
-/* Frees the parts of <s> that lb_takeover_state_read() has made. */
-void lb_takeover_state_fini(struct lb_service *s);
+/* Returns a sealed memfd with <root>, or -errno. */
+int lb_takeover_seal_json(const char *name, const json_t *root);
+/* Returns the JSON object in <fd>; NULL: <fd> is -1, is not sealed, or holds something else. */
+json_t *lb_takeover_load_json(int fd);
+
+#define LB_TAKEOVER_FULL_NAME_MAX 512u
+/* Writes the name by which the next daemon finds <rule>: "RULE" or "RULE/ROUTE". Returns <name>. */
+const char *lb_takeover_full_name(const struct lb_rule *rule, char name[LB_TAKEOVER_FULL_NAME_MAX]);
 
 #endif

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* See sticky.h. Both daemons run on one host, so the times in the records hold for both. */
-#include "daemon/upgrade/sticky.h"
-
+/*
+ * Takes the sticky clients of all rules and routes to the next daemon, in one message for each
+ * table that has some. Both daemons run on one host, so the times in the records hold for both.
+ */
 #include <string.h>
 #include <sys/mman.h>
 
@@ -9,7 +10,7 @@
 #include "base/log.h"
 #include "daemon/upgrade/wire.h"
 #include "rule/sticky.h"
-#include "service/internal.h"
+#include "service/parts/part.h"
 #include "worker.h"
 
 _Static_assert(sizeof(struct lb_sticky_record) == 40, "other versions read it");
@@ -19,7 +20,11 @@ static void takeover_sticky_freeze_worker(struct lb_worker *w, uint32_t index, v
 	lb_worker_freeze_sticky(w, *(const bool *)arg);
 }
 
-void lb_takeover_sticky_freeze(struct lb_service *s, bool on)
+/*
+ * With <on>, new clients of rules with `sticky` wait in the backlog. A client that this daemon
+ * accepted after it has sent its tables would be missing in them.
+ */
+static void takeover_sticky_freeze(struct lb_service *s, bool on)
 {
 	for (size_t i = 0; i < s->rules_count; i++) {
 		if (!s->rules[i].sticky)
@@ -55,13 +60,17 @@ static int takeover_sticky_send_rule(const struct lb_rule *rule, int to)
 	return lb_takeover_send(to, LB_TAKEOVER_STICKY, &name, sizeof(name), &fd, 1);
 }
 
-int lb_takeover_sticky_send(struct lb_service *s, int fd)
+static int takeover_sticky_save(struct lb_service *s, const struct lb_parcel *p)
 {
 	int err = 0;
 
+	if (p->at == LB_AT_CLIENTS)
+		takeover_sticky_freeze(s, true);
+	if (p->at != LB_AT_PAUSE || !p->hello->knows_sticky)
+		return 0;
 	for (size_t i = 0; i < s->rules_count && !err; i++)
 		if (s->rules[i].config && s->rules[i].sticky && !lb_service_is_gone(s, i))
-			err = takeover_sticky_send_rule(&s->rules[i], fd);
+			err = takeover_sticky_send_rule(&s->rules[i], p->peer);
 	return err;
 }
 
@@ -81,15 +90,29 @@ static void takeover_sticky_take_rule(const struct lb_rule *rule, int fd)
 	munmap(all, size);
 }
 
-void lb_takeover_sticky_take(struct lb_service *s, const struct lb_takeover_message *m)
+static int takeover_sticky_restore(struct lb_service *s, const struct lb_parcel *p)
 {
-	for (size_t i = 0; i < s->rules_count; i++) {
+	for (size_t i = 0; p->message->kind == LB_TAKEOVER_STICKY && i < s->rules_count; i++) {
 		struct lb_takeover_rule name;
 
 		if (!s->rules[i].config || !s->rules[i].sticky)
 			continue;
 		name = takeover_sticky_name_of(&s->rules[i]);
-		if (!memcmp(&name, m->body, sizeof(name)))
-			takeover_sticky_take_rule(&s->rules[i], m->fds[0]);
+		if (!memcmp(&name, p->message->body, sizeof(name)))
+			takeover_sticky_take_rule(&s->rules[i], p->message->fds[0]);
 	}
+	return 0;
 }
+
+static void takeover_sticky_abort(struct lb_service *s)
+{
+	if (lb_service_state(s).role == LB_ROLE_FROZEN)
+		takeover_sticky_freeze(s, false);
+}
+
+const struct lb_part lb_part_sticky_clients = {
+	.abort = takeover_sticky_abort,
+	.occasions = LB_AT_CLIENTS | LB_AT_PAUSE,
+	.save = takeover_sticky_save,
+	.restore = takeover_sticky_restore,
+};

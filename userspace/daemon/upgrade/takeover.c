@@ -22,9 +22,7 @@
 #include "base/log.h"
 #include "base/notify.h"
 #include "daemon/upgrade/flows.h"
-#include "daemon/upgrade/rates.h"
 #include "daemon/upgrade/state.h"
-#include "daemon/upgrade/sticky.h"
 #include "daemon/upgrade/udp.h"
 #include "service/instance.h"
 #include "service/internal.h"
@@ -308,16 +306,15 @@ static int takeover_sync(struct lb_takeover *t, struct lb_service *s)
  */
 static int takeover_take_clients(struct lb_takeover *t, struct lb_service *s)
 {
+	const struct lb_parcel parcel = {LB_AT_CLIENTS, .message = &t->message};
 	int err = 0;
 
 	for (uint32_t i = 0; i < 2 * RULES_MAX + LB_UDP_PORTS_MAX && !err; i++) {
 		err = lb_takeover_recv(t->fd, &t->message);
 		if (err)
 			return takeover_complain(err, "committing");
-		if (t->message.kind == LB_TAKEOVER_RATES)
-			lb_takeover_rates_take(s, &t->message);
-		else if (t->message.kind == LB_TAKEOVER_STICKY)
-			lb_takeover_sticky_take(s, &t->message);
+		if (t->message.kind == LB_TAKEOVER_RATES || t->message.kind == LB_TAKEOVER_STICKY)
+			(void)lb_parts_restore(s, &parcel);
 		else if (t->message.kind == LB_TAKEOVER_PORTS && s->udp_store)
 			lb_takeover_udp_take(&t->ports, s, &t->message);
 		else if (t->message.kind == LB_TAKEOVER_SYNC)
@@ -339,7 +336,7 @@ static void takeover_take_state(struct lb_takeover *t)
 void lb_takeover_read_state(struct lb_takeover *t, struct lb_service *s, bool counters)
 {
 	LB_AUTO_CLOSE int fd = LB_TAKE_FD(t->state);
-	int err = fd < 0 ? 0 : lb_takeover_state_read(s, fd, counters);
+	int err = fd < 0 ? 0 : lb_takeover_state_read(s, fd, counters ? LB_AT_DRAIN : LB_AT_COMMIT);
 
 	if (err)
 		lb_warn("takeover: the state of the previous daemon is not taken over: %s",

@@ -172,6 +172,13 @@ const char *lb_takeover_text(struct lb_takeover_message *m)
 	return (const char *)m->body;
 }
 
+int lb_takeover_send_own(int fd, enum lb_takeover_what what, int own)
+{
+	const struct lb_takeover_own body = {.what = what};
+
+	return own < 0 ? 0 : lb_takeover_send(fd, LB_TAKEOVER_OWN, &body, sizeof(body), &own, 1);
+}
+
 int lb_takeover_read_hello(const struct lb_takeover_message *m, struct lb_takeover_hello *ret)
 {
 	struct lb_takeover_hello hello;

@@ -169,6 +169,8 @@ struct lb_takeover_message {
  */
 int lb_takeover_send(int fd, enum lb_takeover_kind kind, const void *body, size_t bytes,
 		     const int *fds, uint32_t fds_count);
+/* Sends the descriptor <own> of <what>, unless it is negative. */
+int lb_takeover_send_own(int fd, enum lb_takeover_what what, int own);
 /*
  * Receives the next message, to be freed with lb_takeover_message_fini(). Returns 0; -ETIMEDOUT by
  * SO_RCVTIMEO, or at once when the socket does not block; -ECONNRESET when the other daemon has

@@ -93,6 +93,11 @@ static void copies_part_halt(struct lb_service *s)
 	lb_copies_halt(s->copies);
 }
 
+static void copies_part_finish(struct lb_service *s)
+{
+	lb_copies_finish(s->copies);
+}
+
 static void copies_part_close(struct lb_service *s)
 {
 	lb_copies_close(&s->copies);
@@ -104,5 +109,6 @@ const struct lb_part lb_part_copies = {
 	.reloaded = copies_part_reloaded,
 	.hand_over = copies_part_hand_over,
 	.halt = copies_part_halt,
+	.finish = copies_part_finish,
 	.close = copies_part_close,
 };

@@ -2,6 +2,7 @@
 /* See part.h. Runs the thread `host`. */
 #include "service/parts/part.h"
 
+#include <errno.h>
 #include <string.h>
 
 #include "base/cleanup.h"
@@ -50,6 +51,39 @@ void lb_parts_close(struct lb_service *s)
 {
 	LB_PARTS_UNWIND(s, close);
 	lb_loop_free(s->host.loop);
+}
+
+int lb_parts_save(struct lb_service *s, const struct lb_parcel *p)
+{
+	int err = 0;
+
+	for (size_t i = 0; i < s->parts->count && !err; i++)
+		if (s->parts->serving[i]->occasions & p->at && s->parts->serving[i]->save)
+			err = s->parts->serving[i]->save(s, p);
+	return err;
+}
+
+int lb_parts_restore(struct lb_service *s, const struct lb_parcel *p)
+{
+	int first = 0;
+
+	for (size_t i = 0; i < s->parts->count; i++) {
+		const struct lb_part *part = s->parts->serving[i];
+		int err = part->occasions & p->at && part->restore ? part->restore(s, p) : 0;
+
+		first = first ?: err;
+	}
+	return first;
+}
+
+int lb_parcel_put(const struct lb_parcel *p, const char *key, json_t *value)
+{
+	return json_object_set_new(p->json, key, value) && p->at < LB_AT_COMMIT ? -ENOMEM : 0;
+}
+
+uint64_t lb_parcel_number(const json_t *j)
+{
+	return json_integer_value(j) > 0 ? (uint64_t)json_integer_value(j) : 0;
 }
 
 bool lb_parts_ask_for(const struct lb_config *config, enum lb_carrier_id path)

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* The next daemon gets the counters of XDP and its switch, and ignores what it cannot read. */
-#include "daemon/upgrade/xdp.h"
+#include "service/parts/part.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -12,12 +12,29 @@
 #include "base/cleanup.h"
 #include "xdp/xdp.h"
 
+static void restore(struct lb_xdp *x, json_t *j, bool counters)
+{
+	json_auto_t *root = json_pack("{s:O*}", "xdp", j);
+	const struct lb_parcel p = {counters ? LB_AT_DRAIN : LB_AT_COMMIT, root};
+
+	assert_int_equal(lb_part_xdp.restore(&(struct lb_service){.xdp = x}, &p), 0);
+}
+
+static json_t *save(struct lb_xdp *x)
+{
+	json_auto_t *root = json_object();
+	const struct lb_parcel p = {LB_AT_COMMIT, root};
+
+	assert_int_equal(lb_part_xdp.save(&(struct lb_service){.xdp = x}, &p), 0);
+	return json_incref(json_object_get(root, "xdp"));
+}
+
 static void tell(struct lb_xdp *x, const char *text, bool counters)
 {
 	json_t *j = json_loads(text, JSON_DECODE_ANY, NULL);
 
 	assert_non_null(j);
-	lb_takeover_xdp_read(x, j, counters);
+	restore(x, j, counters);
 	json_decref(j);
 }
 
@@ -34,9 +51,9 @@ static void the_state_passes_through_two_daemons_and_counts_once(void **state)
 	     "{\"counts\":{\"sent\":[[\"a\",\"b\",7]],\"fallbacks\":1,"
 	     "\"passed\":{\"hop\":3,\"of_a_later_version\":9}}}",
 	     true);
-	j = lb_takeover_xdp_write(second);
-	lb_takeover_xdp_read(third, j, false);
-	lb_takeover_xdp_read(third, j, true);
+	j = save(second);
+	restore(third, j, false);
+	restore(third, j, true);
 	json_decref(j);
 	assert_int_equal(lb_xdp_report(third, &r), 0);
 	assert_true(r->switched_off);
@@ -51,7 +68,7 @@ static void a_missing_or_wrong_state_changes_nothing(void **state)
 	LB_AUTO(lb_xdp_report_free) struct lb_xdp_report *r = NULL;
 
 	assert_int_equal(lb_xdp_new(&x), 0);
-	lb_takeover_xdp_read(x, NULL, false);
+	restore(x, NULL, false);
 	tell(x, "[1]", false);
 	tell(x,
 	     "{\"off\":1,\"open\":[1,[2],[\"a\",\"b\"]],"

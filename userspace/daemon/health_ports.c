@@ -1,18 +1,34 @@
 /* SPDX-License-Identifier: MIT */
-/* See health_ports.h. A reload or an upgrade must never close a socket whose address stays. */
-#include "service/health_ports.h"
-
+/*
+ * Keeps the sockets of `health_ports` through a start, reloads, an upgrade and the stop. Each
+ * socket has an HTTP server of its own, which asks lb_ready_answer() what to say. A reload or an
+ * upgrade must never close a socket whose address stays.
+ */
 #include <errno.h>
 #include <stdlib.h>
 
+#include "admin/exporter.h"
 #include "base/array.h"
 #include "base/cleanup.h"
 #include "base/listen_fds.h"
 #include "base/log.h"
+#include "daemon/start.h"
+#include "daemon/upgrade/wire.h"
 #include "host/bound.h"
-#include "service/internal.h"
-#include "service/ready.h"
+#include "service/parts/part.h"
 #include "tcp/session/accept.h"
+
+struct lb_health_socket {
+	struct lb_addr addr;
+	int fd;                       /* belongs to <exporter>, if there is one */
+	struct lb_exporter *exporter; /* NULL: clients wait in the backlog */
+};
+
+/* A daemon that shares its listeners leaves its ports to the one beside it when told to stop. */
+static bool health_ports_are_over(const struct lb_service *s)
+{
+	return lb_service_is_draining(s) || (s->shares && lb_service_state(s).stop);
+}
 
 static bool health_ports_have(const struct lb_health_ports *h, const struct lb_addr *addr)
 {
@@ -53,12 +69,9 @@ static int health_ports_add(struct lb_service *s, const struct lb_addr *addr,
 	return 0;
 }
 
-int lb_health_ports_prepare(struct lb_service *s, const struct lb_config *config,
-			    struct lb_listen_fds *handed)
+int lb_health_ports_open(struct lb_service *s, const struct lb_config *config,
+			 struct lb_listen_fds *handed)
 {
-	/* The daemon has left its ports to the one beside it: see lb_stop_step(). */
-	if (s->shares && lb_service_state(s).stop)
-		return 0;
 	for (size_t p = 0; p < config->health_ports_count; p++)
 		for (size_t i = 0; i < config->health_ports[p].listen_count; i++) {
 			const struct lb_addr *addr = &config->health_ports[p].listen[i];
@@ -77,6 +90,11 @@ int lb_health_ports_prepare(struct lb_service *s, const struct lb_config *config
 	return 0;
 }
 
+static int health_ports_prepare(struct lb_service *s, const struct lb_config *fresh)
+{
+	return health_ports_are_over(s) ? 0 : lb_health_ports_open(s, fresh, NULL);
+}
+
 static bool health_ports_want(const struct lb_config *config, const struct lb_health_socket *at)
 {
 	return config && lb_ready_find_port(config, &at->addr);
@@ -90,15 +108,15 @@ static void health_ports_keep(struct lb_health_ports *h, const struct lb_config 
 	/* The servers stop together, so that their waiting times do not add up. */
 	for (size_t i = 0; i < h->count; i++)
 		if (h->all[i].exporter && !health_ports_want(config, &h->all[i]))
-			h->server->stop_accepting(h->all[i].exporter);
+			lb_exporter_stop_accepting(h->all[i].exporter);
 	for (size_t i = 0; i < h->count; i++) {
 		struct lb_health_socket *at = &h->all[i];
 
 		if (health_ports_want(config, at)) {
 			h->all[kept++] = *at;
 		} else if (at->exporter) {
-			h->server->pause(at->exporter);
-			h->server->close(&at->exporter);
+			lb_exporter_pause(at->exporter);
+			lb_exporter_close(&at->exporter);
 		} else {
 			close(at->fd);
 		}
@@ -106,15 +124,30 @@ static void health_ports_keep(struct lb_health_ports *h, const struct lb_config 
 	h->count = kept;
 }
 
-void lb_health_ports_settle(struct lb_service *s)
+static void health_ports_answer(void *arg, const struct lb_addr *addr, const char *path,
+				struct lb_ready_answer *ret)
+{
+	lb_ready_answer(arg, addr, path, ret);
+}
+
+/* Serves the sockets of the configuration in force, and closes all others. */
+static void health_ports_settle(struct lb_service *s)
 {
 	struct lb_health_ports *h = &s->health_ports;
 	char text[LB_ADDR_STR_MAX];
 
-	health_ports_keep(h, s->config);
+	/* Probes wait in the backlogs, so none of them finds a daemon that is starting. */
+	if (!lb_service_is_up(s))
+		return;
+	health_ports_keep(h, health_ports_are_over(s) ? NULL : s->config);
 	for (size_t i = h->count; i-- > 0;) {
 		struct lb_health_socket *at = &h->all[i];
-		int err = at->exporter ? 0 : h->server->open(&at->exporter, s, &at->addr, at->fd);
+		const struct lb_exporter_opts opts = {.addr = &at->addr,
+						      .render = lb_metrics_render,
+						      .answer = health_ports_answer,
+						      .arg = s,
+						      .fd = at->fd};
+		int err = at->exporter ? 0 : lb_exporter_open(&at->exporter, &opts);
 
 		if (!err)
 			continue;
@@ -124,8 +157,29 @@ void lb_health_ports_settle(struct lb_service *s)
 	}
 }
 
-void lb_health_ports_close(struct lb_service *s)
+static int health_ports_save(struct lb_service *s, const struct lb_parcel *p)
+{
+	const struct lb_health_ports *h = &s->health_ports;
+	int err = 0;
+
+	for (size_t i = 0; i < h->count && !err; i++)
+		err = lb_takeover_send(p->peer, LB_TAKEOVER_LISTENERS, &h->all[i].addr,
+				       sizeof(struct lb_takeover_address), &h->all[i].fd, 1);
+	return err;
+}
+
+/* Answers the requests that are under way, and closes all sockets. */
+static void health_ports_close(struct lb_service *s)
 {
 	health_ports_keep(&s->health_ports, NULL);
 	free(LB_TAKE_PTR(s->health_ports.all));
 }
+
+const struct lb_part lb_part_health_ports = {
+	.prepare = health_ports_prepare,
+	.abort = health_ports_settle,
+	.settle = health_ports_settle,
+	.occasions = LB_AT_OFFER,
+	.save = health_ports_save,
+	.finish = health_ports_close,
+};
