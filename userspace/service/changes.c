@@ -473,6 +473,13 @@ json_t *lb_changes_status(struct lb_service *s)
 
 /* --- restoring -------------------------------------------------------------------------------- */
 
+static void changes_mark_overrides(void *service)
+{
+	const struct lb_service *s = service;
+
+	lb_overrides_mark(s->backends, json_object_get(s->changes->pending, "overrides"));
+}
+
 void lb_changes_mark(struct lb_service *s)
 {
 	struct lb_saved_changes *c = s->changes;
@@ -483,7 +490,7 @@ void lb_changes_mark(struct lb_service *s)
 	if (takeover)
 		json_decref(LB_TAKE_PTR(c->pending)); /* the previous daemon knows better */
 	else
-		lb_overrides_mark(s->backends, json_object_get(c->pending, "overrides"));
+		changes_mark_overrides(s);
 }
 
 /* The changes travel twice: the next daemon needs the edits before it builds its rules. */
@@ -498,8 +505,10 @@ static int changes_part_restore(struct lb_service *s, const struct lb_parcel *p)
 {
 	json_t *told = json_object_get(p->json, "changes");
 
-	if (p->at == LB_AT_COMMIT && lb_overrides_are_sound(json_object_get(told, "overrides")))
-		s->changes->pending = json_incref(told);
+	if (p->at != LB_AT_COMMIT || !lb_overrides_are_sound(json_object_get(told, "overrides")))
+		return 0;
+	s->changes->pending = json_incref(told);
+	lb_backends_call(s->backends, changes_mark_overrides, s);
 	return 0;
 }
 

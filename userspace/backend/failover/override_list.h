@@ -24,8 +24,8 @@ bool lb_overrides_are_sound(const json_t *list);
 
 /*
  * Brings a sound <list> into force, as far as its backends exist. A start calls the first function
- * before any thread runs, so that no client reaches a drained backend. The second one then starts
- * the drains themselves.
+ * before any thread runs, and a takeover in the watching thread, so that no client reaches a
+ * drained backend. The second one then starts the drains themselves.
  */
 void lb_overrides_mark(struct lb_backends *b, const json_t *list);
 void lb_overrides_restore(struct lb_backends *b, const json_t *list);

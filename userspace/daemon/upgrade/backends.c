@@ -8,6 +8,7 @@
 #include "backend/failover/backends.h"
 #include "backend/failover/drain.h"
 #include "backend/failover/health.h"
+#include "backend/failover/override_list.h"
 #include "backend/failover/rebalance.h"
 #include "base/log.h"
 #include "base/server_addr.h"
@@ -23,6 +24,7 @@ struct work {
 	struct lb_backends *backends;
 	json_t *all;
 	void (*fn)(struct work *w, struct lb_rule *rule, json_t *entries);
+	bool older; /* the previous daemon sends no `changes`, so its overrides are only here */
 };
 
 /* --- out -------------------------------------------------------------------------------------- */
@@ -148,24 +150,22 @@ static void takeover_backends_read_removed(struct work *w, const struct lb_rule 
 	lb_pool_put(&b);
 }
 
+/* A drain keeps its deadline, even if the file asks for it, so that it is no override. */
 static void takeover_backends_read_drain(struct work *w, const struct lb_rule *rule,
 					 struct lb_backend *b, const json_t *entry,
 					 const json_t *at)
 {
 	const json_t *ms = json_object_get(at, "drain_ms");
 	struct lb_drains *drains = lb_backends_drains(w->backends);
-	bool here = b->out & LB_BACKEND_DRAINS;
 
 	if (takeover_backends_is_true(entry, "file_drain") != b->config->drain)
 		return;
-	if (!ms && here) {
-		(void)lb_drain_end(drains, rule, b);
+	if (!ms && lb_drain_end(drains, rule, b) && w->older)
 		b->entry->out &= (uint8_t)~LB_BACKEND_DRAINS;
-	}
 	if (!ms)
 		return;
 	(void)lb_drain_begin(drains, rule, b, takeover_backends_drain_ms(at), true);
-	if (lb_parcel_number_at(entry, "out") & LB_BACKEND_DRAINS)
+	if (w->older && lb_parcel_number_at(entry, "out") & LB_BACKEND_DRAINS)
 		b->entry->out |= LB_BACKEND_DRAINS;
 }
 
@@ -194,11 +194,13 @@ static void takeover_backends_read_backend(struct work *w, const struct lb_rule 
 		.slow_ms = lb_parcel_number_at(at, "slow_ms"),
 	};
 
-	takeover_backends_read_weight(rule, b, entry);
+	if (w->older)
+		takeover_backends_read_weight(rule, b, entry);
 	if (!at)
 		return;
 	takeover_backends_read_drain(w, rule, b, entry, at);
-	takeover_backends_read_disabled(rule, b, entry, at);
+	if (w->older)
+		takeover_backends_read_disabled(rule, b, entry, at);
 	lb_health_restore(b, &known);
 }
 
@@ -255,8 +257,9 @@ static int takeover_backends_save(struct lb_service *s, const struct lb_parcel *
 
 static int takeover_backends_restore(struct lb_service *s, const struct lb_parcel *p)
 {
+	const json_t *overrides = json_object_get(json_object_get(p->json, "changes"), "overrides");
 	struct work w = {s->backends, json_object_get(p->json, "watched"),
-			 takeover_backends_read_rule};
+			 takeover_backends_read_rule, !lb_overrides_are_sound(overrides)};
 
 	lb_backends_call(s->backends, takeover_backends_do_all, &w);
 	return 0;
