@@ -256,7 +256,7 @@ static void run_catch_up(struct lb_run *r)
 bool lb_run_serve(struct lb_run *r)
 {
 	if (lb_takeover_offer_open(&r->offer, r->service, r->instance,
-				   lb_takeover_socket(r->before)))
+				   lb_takeover_take(r->before, LB_TAKEOVER_SOCKET)))
 		lb_warn("`lbctl upgrade` will not work: out of memory");
 	run_catch_up(r);
 	lb_run_note_before(r);

@@ -71,11 +71,6 @@ struct start {
 	bool workers_run;
 };
 
-static void start_fini(struct start *start)
-{
-	lb_listen_close(&start->listeners);
-}
-
 /* --- rules ------------------------------------------------------------------------------------ */
 
 /* The lb_rule_at_fn for lb_rule_build_routers(). */
@@ -332,17 +327,10 @@ static int start_open_changes(struct start *start)
 	LB_AUTO_CLOSE int fd = lb_takeover_take(start->takeover, LB_TAKEOVER_EDITS);
 	const char *configured = start->s->config->admin.socket;
 	char socket[LB_ADMIN_PATH_MAX];
-	const struct lb_changes_opts opts = {
-		.socket = configured && lb_admin_socket_path(configured, start->instance, socket)
-				  ? socket
-				  : NULL,
-		.takeover = start->takeover,
-		.told = lb_takeover_load_json(fd),
-	};
-	int err = lb_changes_open(start->s, &opts);
+	bool has_socket = configured && lb_admin_socket_path(configured, start->instance, socket);
+	json_auto_t *told = lb_takeover_load_json(fd);
 
-	json_decref(opts.told);
-	return err;
+	return lb_changes_open(start->s, has_socket ? socket : NULL, told);
 }
 
 /* --- the order -------------------------------------------------------------------------------- */
@@ -482,7 +470,6 @@ static void start_note_self(struct lb_service_self *self, char *const *argv)
 int lb_start(struct lb_service **ret, const struct lb_config *config, struct lb_start_opts *opts)
 {
 	LB_AUTO(lb_stop_free) struct lb_service *s = calloc(1, sizeof(*s));
-	LB_AUTO(start_fini)
 	struct start start = {
 		.s = s,
 		.listeners.s = s,
@@ -517,6 +504,7 @@ int lb_start(struct lb_service **ret, const struct lb_config *config, struct lb_
 	/* A worker cuts its flows when it stops. Those of an earlier daemon have to go on. */
 	if (err && start.workers_run && s->graft_report.adopted)
 		lb_part_graft.release(s);
+	lb_listen_close(&start.listeners);
 	if (err)
 		return err;
 	lb_service_step(s, LB_ON_UP);

@@ -58,7 +58,7 @@ void lb_stop_step(struct lb_service *s, enum lb_process_event event)
 	if (actions & LB_DO_WITHDRAW) {
 		/* Former daemons learn from this that their flows have to end too. */
 		lb_instance_set_state(s->instance, LB_INSTANCE_DRAINS);
-		if (!lb_withdraw_begin_stop(s->withdrawal))
+		if (!lb_withdraw_begin_stop(s->withdrawal, lb_stop_deadline(s)))
 			actions = lb_service_step(s, LB_ON_DRAIN);
 	}
 	if (actions & LB_DO_DRAIN) {

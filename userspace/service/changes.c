@@ -265,7 +265,7 @@ static int changes_find_path(struct lb_saved_changes *c, const char *configured,
 	return 0;
 }
 
-int lb_changes_open(struct lb_service *s, const struct lb_changes_opts *opts)
+int lb_changes_open(struct lb_service *s, const char *socket, json_t *told)
 {
 	LB_AUTO(lb_config_edits_fini) struct lb_config_edits edits = {0};
 	struct lb_saved_changes *c = s->changes = calloc(1, sizeof(*c));
@@ -277,11 +277,11 @@ int lb_changes_open(struct lb_service *s, const struct lb_changes_opts *opts)
 	pthread_mutex_init(&c->saving, NULL);
 	pthread_mutex_init(&c->lock, NULL);
 	/* Without the socket, nobody could see the saved changes or undo them. */
-	if (opts->socket &&
-	    changes_find_path(c, s->config->admin.state_file, opts->socket, s->name))
+	if (socket && changes_find_path(c, s->config->admin.state_file, socket, s->name))
 		return -ENOMEM;
 	/* In a takeover the file may be out of date, so only the previous daemon's word counts. */
-	root = c->pending = opts->takeover ? json_incref(opts->told) : changes_read(c);
+	root = c->pending = lb_service_state(s).role == LB_ROLE_TAKING_OVER ? json_incref(told)
+									    : changes_read(c);
 	fault = root ? changes_check(root, &edits) : NULL;
 	if (fault)
 		lb_changes_refuse(c, "the backends that lbctl has added or removed", fault);

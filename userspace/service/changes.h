@@ -25,18 +25,13 @@ struct lb_service;
 
 /* --- the start -------------------------------------------------------------------------------- */
 
-struct lb_changes_opts {
-	const char *socket; /* the path of the admin socket; NULL: there is none */
-	bool takeover;
-	json_t *told; /* the changes of the previous daemon; NULL: it is too old for that */
-};
-
 /*
  * Sets s->changes, and replaces the configuration of <s> by one with the edits of the previous
  * daemon or of the state file. A damaged file is reported and left out, so only -ENOMEM can fail
- * this.
+ * this. <socket> is the path of the admin socket; NULL: there is none. <told> has the changes of
+ * the previous daemon; NULL: it is too old for that.
  */
-int lb_changes_open(struct lb_service *s, const struct lb_changes_opts *opts);
+int lb_changes_open(struct lb_service *s, const char *socket, json_t *told);
 
 /* Applies what was read, before any client is served. */
 void lb_changes_mark(struct lb_service *s);

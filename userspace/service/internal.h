@@ -14,34 +14,6 @@
 #include "service/service.h"
 #include "tcp/nat/nat.h"
 
-struct lb_access_log;
-struct lb_admin;
-struct lb_admission_service;
-struct lb_backends;
-struct lb_bans;
-struct lb_buckets;
-struct lb_saved_changes;
-struct lb_cluster;
-struct lb_copies;
-struct lb_edit_queue;
-struct lb_xdp_hook;
-struct lb_exporter;
-struct lb_floating;
-struct lb_grafts;
-struct lb_instance;
-struct lb_replica_handlers;
-struct lb_withdrawal;
-struct lb_tls_secrets;
-struct lb_passing;
-struct lb_port_pool;
-struct lb_ranges_service;
-struct lb_rendezvous;
-struct lb_setup;
-struct lb_sockmap_slots;
-struct lb_steer;
-struct lb_udp_store;
-struct lb_worker;
-
 /* How many rules and SNI routes there may be, retired ones that still have flows included. */
 #define LB_RULES_MAX 8192u
 

@@ -471,23 +471,17 @@ const char *lb_withdraw_undo(struct lb_withdrawal *w)
 	return refusal;
 }
 
-bool lb_withdraw_begin_stop(struct lb_withdrawal *w)
+bool lb_withdraw_begin_stop(struct lb_withdrawal *w, uint64_t until_ms)
 {
 	LB_AUTO_FREE struct lb_copies_report *r = w ? withdraw_ask_copies(w) : NULL;
-	const struct lb_service *s;
-	uint64_t until_ms = 0;
 
 	if (!r)
 		return false;
-	s = w->service;
-	for (size_t i = 0; i < s->rules_count; i++)
-		if (s->rules[i].config)
-			until_ms = MAX(until_ms, lb_service_cut_ms(s, &s->rules[i]));
 	pthread_mutex_lock(&w->lock);
 	if (!w->plan.phase) {
 		withdraw_start(w, LB_WITHDRAW_DIVERTING);
 		/* /readyz has failed since the signal. */
-		w->plan.client_ms -= MIN(s->config->shutdown_delay_ms, w->plan.client_ms);
+		w->plan.client_ms -= MIN(w->service->config->shutdown_delay_ms, w->plan.client_ms);
 	}
 	w->plan.stops = true;
 	w->until_ms = until_ms;

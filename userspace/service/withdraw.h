@@ -55,10 +55,10 @@ int lb_withdraw_fd(const struct lb_withdrawal *w);
 int lb_withdraw_look(struct lb_withdrawal *w);
 
 /*
- * The daemon stops, and its drain time runs. Returns whether it withdraws first. Without an heir,
+ * The daemon stops, and may drain <until_ms>. Returns whether it withdraws first. Without an heir,
  * the usual drain does all that can be done.
  */
-bool lb_withdraw_begin_stop(struct lb_withdrawal *w);
+bool lb_withdraw_begin_stop(struct lb_withdrawal *w, uint64_t until_ms);
 /* Takes a step if one is due. Returns whether the stop has to wait for another one. */
 bool lb_withdraw_holds_stop(struct lb_withdrawal *w);
 /* Whether the last step has found an heir, and flows that it may still take. */

@@ -246,11 +246,6 @@ int lb_takeover_take(struct lb_takeover *t, enum lb_takeover_what what)
 	return t ? LB_TAKE_FD(t->own[what]) : -1;
 }
 
-int lb_takeover_socket(struct lb_takeover *t)
-{
-	return lb_takeover_take(t, LB_TAKEOVER_SOCKET);
-}
-
 /* --- the commit ------------------------------------------------------------------------------- */
 
 int lb_takeover_freeze(struct lb_takeover *t)

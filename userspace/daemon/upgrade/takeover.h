@@ -30,8 +30,6 @@ int lb_takeover_begin_at(struct lb_takeover **ret, int fd, const char *instance,
 /* Whether the other daemon has given up, as for a reload or its stop. NULL is fine. */
 bool lb_takeover_is_cancelled(const struct lb_takeover *t);
 
-/* Returns the listening socket for the next takeover, as lb_takeover_take() does. NULL is fine. */
-int lb_takeover_socket(struct lb_takeover *t);
 /*
  * Returns the descriptor of <what>, which the caller owns from now on; -1: there is none, or it was
  * taken before. NULL is fine.
