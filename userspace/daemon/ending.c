@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* See ending.h. Decides how long the daemon stays. */
-#include "daemon/ending.h"
-
+/*
+ * The main thread after a signal to stop, or after another daemon has taken over. Decides how long
+ * the daemon stays.
+ */
 #include <poll.h>
 #include <sys/stat.h>
 
@@ -13,6 +14,7 @@
 #include "base/plural.h"
 #include "daemon/duties.h"
 #include "daemon/restart.h"
+#include "daemon/run.h"
 #include "daemon/stop.h"
 #include "daemon/upgrade/offer.h"
 #include "flow/account/access_log.h"

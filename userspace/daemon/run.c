@@ -17,7 +17,6 @@
 #include "base/notify.h"
 #include "base/plural.h"
 #include "daemon/duties.h"
-#include "daemon/ending.h"
 #include "daemon/file_watch.h"
 #include "daemon/restart.h"
 #include "daemon/start.h"

@@ -49,6 +49,8 @@ struct lb_run {
 int lb_run_open(struct lb_run *r, const struct lb_config *config);
 /* Logs `ready`, and serves until the service has ended. Returns true when no flow was cut. */
 bool lb_run_serve(struct lb_run *r);
+/* The end of that, in ending.c: drains the service and frees it. */
+bool lb_run_stop(struct lb_run *r);
 void lb_run_close(struct lb_run *r);
 
 #endif

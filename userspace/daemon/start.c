@@ -27,7 +27,6 @@
 #include "base/plural.h"
 #include "base/signals.h"
 #include "cluster/copies/copies.h"
-#include "daemon/dns_wait.h"
 #include "daemon/share.h"
 #include "daemon/stop.h"
 #include "daemon/upgrade/names.h"
@@ -305,16 +304,36 @@ static int start_share(struct start *start, struct lb_start_opts *opts)
 	return err;
 }
 
-/* For lb_dns_wait(). A daemon that came later does not count, or both would wait. */
-static bool start_other_serves(void *arg)
+/* A daemon that came later does not count, or both would wait. */
+static bool start_other_serves(const struct start *start)
 {
-	const struct start *start = arg;
-
 	if (start->s->rendezvous && lb_rendezvous_is_vacant(start->s->rendezvous))
 		return false;
 	if (start->takeover && (start->s->shares || !start->has_names))
 		return !lb_takeover_is_cancelled(start->takeover);
 	return start->came_second && lb_place_has_other(&start->s->place);
+}
+
+/*
+ * Keeps a daemon that does not know its backends from replacing one that does. Call it after
+ * lb_backends_resolve(), and before the daemon listens. Returns 0, or -errno after a message:
+ * -EINTR when a signal to stop is pending.
+ */
+static int start_wait_for_dns(const struct start *start, struct lb_backends *backends)
+{
+	const struct lb_rule *rule, *logged = NULL;
+	int err = 0;
+
+	while (!err && (rule = lb_backends_find_unanswered(backends)) &&
+	       start_other_serves(start)) {
+		if (rule != logged)
+			lb_warn("rule %s: DNS has not told its backends: this daemon waits for an "
+				"answer while the other one serves",
+				rule->config->name);
+		logged = rule;
+		err = lb_backends_look_up(backends);
+	}
+	return err;
 }
 
 /* --- what lbctl has changed ------------------------------------------------------------------- */
@@ -377,7 +396,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	s->nat.why = lb_nat_is_wanted(s->config) ? LB_WHY_NONE : LB_WHY_CONFIGURED;
 	if (s->nat.why == LB_WHY_NONE)
 		s->graft = lb_nat_split_ports(&start->parts.graft, &start->parts.nat_port_min);
-	err = start_build_rules(start) ?: lb_dns_wait(s->backends, start_other_serves, start);
+	err = start_build_rules(start) ?: start_wait_for_dns(start, s->backends);
 	if (err)
 		return err;
 	lb_changes_mark(s);
