@@ -16,6 +16,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/plural.h"
+#include "config/load.h"
 #include "daemon/upgrade/release.h"
 #include "flow/account/access_log.h"
 #include "service/edit_queue.h"
