@@ -105,6 +105,10 @@ def test_a_small_backend_changes_only_its_own_rule_and_within_bounds(two_rules, 
         wait_until(lambda: judge(two_rules, net)[:2] == later, 10, "the listeners have followed")
     for _ in range(4):
         assert judge(two_rules, net, LISTEN + 64) == ("none", 1460, 1460)
+    # A new rule takes the listener over, but not its lowered MSS.
+    two_rules.config.write_text(two_rules.config.read_text().replace(f"r{LISTEN}", "renamed"))
+    two_rules.ctl("reload")
+    wait_until(lambda: judge(two_rules, net) == ("none", 1460, 1460), 10, "the MSS is back")
 
 
 def test_grafts_carry_packets_larger_than_64_kilobytes(grafting, net):

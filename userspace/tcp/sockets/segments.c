@@ -92,7 +92,8 @@ void lb_segments_follow(const struct lb_pool *pool, int fd, struct lb_segments_p
 	uint64_t said = __atomic_load_n(&pool->lowered_mss, __ATOMIC_RELAXED);
 	int mss;
 
-	if (!said)
+	/* A reload may have given a lowered listener to another rule. */
+	if (!said && promise->now == promise->first)
 		return;
 	if (!promise->first)
 		promise->first = promise->now = segments_option(fd, IPPROTO_TCP, TCP_MAXSEG);
