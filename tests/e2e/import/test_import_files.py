@@ -109,6 +109,16 @@ def test_lines_that_end_in_cr_are_read_as_the_original_does_and_named(importer, 
     assert "10.1.1.1" in done.stdout and ("10.2.2.2" in done.stdout) == both
 
 
+@pytest.mark.parametrize(("files", "both"), [
+    ({"main": LISTEN + " server t 10.1.1.1:1\n\r server u 10.2.2.2:1\n"}, True),
+    ({"main": REJECT, "list": "10.1.1.1\n\r10.2.2.2\n"}, False),
+    ({"main": LISTEN.replace(":80", ":443 ssl crt-list list", 1),
+      "list": "10.1.1.1.pem\n\r10.2.2.2.pem\n"}, False)])
+def test_a_line_that_begins_with_cr_counts_only_where_haproxy_reads_it(importer, files, both):
+    done = importer(files)
+    assert "10.1.1.1" in done.stdout and ("10.2.2.2" in done.stdout) == both
+
+
 def test_a_certificate_beside_the_file_of_nginx_is_found_from_any_folder(importer, tmp_path):
     done = importer({"n.conf": SERVER.replace("80;", "443 ssl; ssl_certificate a.pem;", 1),
                      "a.pem": ""})

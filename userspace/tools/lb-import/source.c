@@ -26,8 +26,8 @@ struct lb_source *lb_source_of_bytes(struct lb_job *job, const char *path, const
 	struct lb_source *source = lb_job_new(job, struct lb_source);
 	size_t i = size >= 3 && !memcmp(data, "\xef\xbb\xbf", 3) ? 3 : 0;
 	uint32_t line = 1;
-	bool is_cut = false, is_reported = false;
-	char *to, *cut;
+	bool is_reported = false;
+	char *to, *with_cr;
 
 	job->bytes_read += size;
 	if (job->bytes_read > LB_SOURCE_BYTES_MAX)
@@ -35,8 +35,8 @@ struct lb_source *lb_source_of_bytes(struct lb_job *job, const char *path, const
 	if (size >= 2 && (!memcmp(data, "\xff\xfe", 2) || !memcmp(data, "\xfe\xff", 2)))
 		lb_job_fail(job, "%s:1: the file is in UTF-16: save it as UTF-8", path);
 	to = lb_job_alloc(job, size + 1);
-	cut = memchr(data, '\r', size) ? lb_job_alloc(job, size + 1) : to;
-	*source = (struct lb_source){.job = job, .path = path, .text = to, .text_before_cr = cut};
+	with_cr = memchr(data, '\r', size) ? lb_job_alloc(job, size + 1) : to;
+	*source = (struct lb_source){.job = job, .path = path, .text = to, .text_with_cr = with_cr};
 	for (; i < size; i++) {
 		char c = data[i];
 
@@ -50,11 +50,9 @@ struct lb_source *lb_source_of_bytes(struct lb_job *job, const char *path, const
 					   "what follows may be lost: end the lines with LF");
 			is_reported = true;
 		}
-		is_cut = c == '\r' || (is_cut && c != '\n');
 		line += c == '\n';
 		*to++ = c == '\r' || c == '\f' || c == '\v' ? ' ' : c;
-		if (!is_cut)
-			*cut++ = to[-1];
+		*with_cr++ = c == '\r' ? c : to[-1];
 	}
 	return source;
 }

@@ -15,8 +15,8 @@ struct lb_source {
 	struct lb_job *job;
 	const char *path;
 	const char *text; /* without byte order mark, carriage returns and control characters */
-	/* Each line up to its first CR, as HAProxy reads its configuration and patterns. */
-	const char *text_before_cr;
+	/* The same with each CR that no LF follows. HAProxy's kinds of files differ about it. */
+	const char *text_with_cr;
 	const struct lb_source *includer;
 	unsigned int depth;
 	dev_t device;

@@ -187,17 +187,17 @@ static void crt_add(struct lb_node *tls, const struct lb_stmt *s, const char *wo
 		crt_add_file(tls, s, path, names);
 }
 
-/* A line is `FILE [OPTIONS] NAME..`. */
+/* A line is `FILE [OPTIONS] NAME..`. HAProxy skips one that begins with a CR. */
 static void crt_add_line(struct lb_node *tls, const struct lb_stmt *s, const char *list,
 			 const char *line)
 {
 	const char *end = strrchr(line, ']');
-	struct lb_array words = lb_word_split(s->job, line, " \t["), filters = words, names = {0};
+	struct lb_array words = lb_word_split(s->job, line, " \t\r["), filters = words, names = {0};
 
-	if (!words.count || *(char *)words.at[0] == '#')
+	if (!words.count || *line == '\r' || *(char *)words.at[0] == '#')
 		return;
 	if (end) {
-		filters = lb_word_split(s->job, end + 1, " \t");
+		filters = lb_word_split(s->job, end + 1, " \t\r");
 		lb_remark(strstr(line, "verify") ? LB_RANK_SECURITY : LB_RANK_OTHER, s,
 			  "`crt-list`: the options in %s are left out; those of `bind` hold", list);
 	}
@@ -217,7 +217,7 @@ static void crt_add_list(struct lb_node *tls, const struct lb_stmt *s, const cha
 
 	if (!sources.count)
 		return;
-	lines = lb_word_split(s->job, ((struct lb_source *)sources.at[0])->text, "\n");
+	lines = lb_word_split(s->job, ((struct lb_source *)sources.at[0])->text_with_cr, "\n");
 	lb_remark_note(s, "the output has the present entries of %s, not the file", path);
 	for (size_t i = 0; i < lines.count; i++)
 		crt_add_line(tls, s, path, lines.at[i]);

@@ -399,10 +399,11 @@ bool lb_haproxy_read_patterns(const struct lb_stmt *s, const char *path, struct 
 	if (!sources.count)
 		return false;
 	lb_source_report_empty(s, sources.at[0]);
-	all = lb_word_split(s->job, ((struct lb_source *)sources.at[0])->text_before_cr, "\n");
+	all = lb_word_split(s->job, ((struct lb_source *)sources.at[0])->text_with_cr, "\n");
 	for (size_t i = 0; i < all.count; i++) {
 		struct lb_array *words = lb_job_new(s->job, struct lb_array);
 
+		*strchrnul(all.at[i], '\r') = '\0';
 		*words = lb_word_split(s->job, all.at[i], " \t");
 		if (words->count && *(char *)words->at[0] != '#')
 			lb_job_push(s->job, lines, words);

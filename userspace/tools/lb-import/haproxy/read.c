@@ -64,7 +64,7 @@ static void haproxy_read_variable(struct reader *r)
 	split = braces && lb_word_after(r->at, "[*]");
 	r->at += split ? strlen("[*]") : 0;
 	if (braces && *r->at == '-') {
-		size = strcspn(++r->at, "}\n");
+		size = strcspn(++r->at, "}\r\n");
 		fallback = lb_job_copy(r->word.job, r->at, size);
 		r->at += size;
 	}
@@ -94,7 +94,7 @@ static void haproxy_read_word(struct reader *r)
 {
 	char quote = '\0';
 
-	while (*r->at && *r->at != '\n' && (quote || !strchr(" \t#", *r->at))) {
+	while (*r->at && !strchr("\r\n", *r->at) && (quote || !strchr(" \t#", *r->at))) {
 		if (*r->at == quote || (!quote && strchr("'\"", *r->at)))
 			quote ^= *r->at++; /* opens or closes */
 		else if (*r->at == '\\' && quote != '\'')
@@ -170,15 +170,16 @@ static void haproxy_read_dispatch(struct reader *r)
 void lb_haproxy_read(struct lb_stmt *root, const struct lb_source *source)
 {
 	struct reader r = {.root = root,
-			   .at = source->text_before_cr,
+			   .at = source->text_with_cr,
 			   .word.job = root->job,
 			   .branches.root = root};
 
 	for (uint32_t number = 1; *r.at; number++, r.at += !!*r.at) {
-		r.at += strspn(r.at, " \t");
-		if (*r.at && !strchr("#\n", *r.at)) {
+		/* A CR before the first word is a blank. A later one hides the rest of the line. */
+		r.at += strspn(r.at, " \t\r");
+		if (*r.at && !strchr("#\r\n", *r.at)) {
 			r.line = lb_stmt_new(root->job, source->path, number);
-			for (; *r.at && !strchr("#\n", *r.at); r.at += strspn(r.at, " \t"))
+			for (; *r.at && !strchr("#\r\n", *r.at); r.at += strspn(r.at, " \t"))
 				haproxy_read_word(&r);
 			haproxy_read_dispatch(&r);
 		}
