@@ -51,11 +51,13 @@ static bool policy_is_own(const char *list)
 static bool policy_append(char **list, const char *word)
 {
 	int sign = (int)strspn(word, "!+-");
-	const char *own = OPENSSL_cipher_name(word + sign);
+	const char *command = strchrnul(word, '@'); /* such as @STRENGTH; it needs no separator */
+	LB_AUTO_FREE char *name = strndup(word + sign, (size_t)(command - word - sign));
+	const char *own = OPENSSL_cipher_name(name);
 	char *longer;
 
-	if (asprintf(&longer, "%s%s%.*s%s", *list ?: "", *list ? ":" : "", sign, word,
-		     strcmp(own, "(NONE)") ? own : word + sign) < 0)
+	if (!name || asprintf(&longer, "%s%s%.*s%s%s", *list ?: "", *list ? ":" : "", sign, word,
+			      strcmp(own, "(NONE)") ? own : name, command) < 0)
 		return false;
 	free(*list);
 	*list = longer;

@@ -87,6 +87,7 @@ STANDARD = "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384"
 @pytest.mark.parametrize("ciphers", [
     STANDARD, f"TLS_AES_256_GCM_SHA384;{STANDARD}",
     f"{STANDARD}, TLS_EMPTY_RENEGOTIATION_INFO_SCSV",
+    f"AES128-SHA:{STANDARD}@SECLEVEL=2:!TLS_RSA_WITH_AES_128_CBC_SHA@STRENGTH",
     "AES128-SHA:ECDHE-RSA-AES256-GCM-SHA384:!TLS_RSA_WITH_AES_128_CBC_SHA"])
 def test_the_standard_name_of_a_cipher_means_that_cipher(net, start, serve, ca, rsa, ciphers):
     offers = []
