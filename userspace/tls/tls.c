@@ -24,6 +24,7 @@
 #include <openssl/rand.h>
 #include <openssl/sha.h>
 
+#include "base/bytes.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "config/tls_files.h"
@@ -76,6 +77,20 @@ static bool tls_digest_extension(SSL *ssl, unsigned int type, unsigned char *dig
 	       EVP_Digest(data, len, digest, NULL, EVP_sha256(), NULL) == 1;
 }
 
+/* When TLS 1.2 resumes a session, tls_on_name() sees that session's name instead of this one. */
+static bool tls_serves_hello(const struct lb_tls *tls, SSL *ssl)
+{
+	char name[TLSEXT_MAXLEN_host_name + 1] = "";
+	struct lb_reader r = {0};
+
+	if (SSL_client_hello_get0_ext(ssl, TLSEXT_TYPE_server_name, &r.at, &r.left)) {
+		(void)lb_read_span(&r, 3); /* the length of the list, and the type of its name */
+		r = lb_read_vector(&r, 2);
+		lb_read_bytes(&r, name, r.left < sizeof(name) ? r.left : 0);
+	}
+	return lb_tls_certificates_serve(&tls->certificates, name);
+}
+
 /*
  * The ClientHello after a HelloRetryRequest must have the name and the protocols of the first one
  * (RFC 8446, 4.1.2), by which the route was selected. OpenSSL would take those of the second.
@@ -99,7 +114,8 @@ static int tls_on_hello(SSL *ssl, int *alert, void *arg)
 		ERR_raise(ERR_LIB_SSL, SSL_R_BAD_EXTENSION);
 		return SSL_CLIENT_HELLO_ERROR;
 	}
-	return SSL_CLIENT_HELLO_SUCCESS;
+	*alert = SSL_AD_UNRECOGNIZED_NAME;
+	return tls_serves_hello(arg, ssl) ? SSL_CLIENT_HELLO_SUCCESS : SSL_CLIENT_HELLO_ERROR;
 }
 
 static int tls_on_name(SSL *ssl, int *alert, void *arg)
@@ -286,7 +302,7 @@ static int tls_make_context(struct lb_tls *tls, const struct lb_tls_config *conf
 		return -ENOMEM;
 	SSL_CTX_set_app_data(ctx, tls);
 	tls_set_tickets(ctx, config);
-	SSL_CTX_set_client_hello_cb(ctx, tls_on_hello, NULL);
+	SSL_CTX_set_client_hello_cb(ctx, tls_on_hello, tls);
 	SSL_CTX_set_tlsext_servername_callback(ctx, tls_on_name);
 	SSL_CTX_set_tlsext_servername_arg(ctx, tls);
 	if (tls->alpn.size)

@@ -146,6 +146,21 @@ def test_a_reload_takes_good_values_and_names_the_key_of_a_bad_one(start, rsa, d
     d.stop()
 
 
+def test_strict_sni_also_refuses_clients_that_have_a_session(net, start, echo):
+    d = start({"strict_sni": True})
+    for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
+        context, session = tls.client_context(version=version, verify=False), None
+        for name in ("other.test", None):
+            for again in (False, True):
+                with tls.connect(net, AT, context, session=session if again else None) as c:
+                    ping(c)
+                    assert c.session_reused == again
+                    session = c.session
+            with pytest.raises(ssl.SSLError, match="unrecognized name"):
+                tls.connect(net, AT, context, name, session).close()
+    d.stop()
+
+
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
 def test_the_cache_resumes_sessions_without_tickets(net, start, echo, ca, version):
     d = start({"session_tickets": False, "session_cache": 3})
