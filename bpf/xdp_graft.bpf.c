@@ -54,7 +54,7 @@ static __always_inline bool xdp_find_route(const struct xdp_md *ctx, struct xdp_
 	if (!xdp_aim(route, leg->ifindex, other->ifindex))
 		return false;
 	if (xdp_sum_is_unfinished(p))
-		return xdp_leave(LB_XDP_PASS_CHECKSUM);
+		return xdp_pass_to_tc(LB_XDP_PASS_CHECKSUM);
 	/* Bytes behind the packet leave with it, such as those of rx-fcs. */
 	return xdp_find_hop(route, leg->flags >> LB_GRAFT_HOP_SHIFT, p->ipv6, leg->daddr,
 			    xdp_end_of(ctx) - (const void *)xdp_ip_of(ctx)) &&

@@ -44,7 +44,7 @@ static __always_inline bool xdp_udp_find_route(struct xdp_route *route, const st
 	    !xdp_aim(route, to_peer.ifindex, route->in->ifindex))
 		return false;
 	if (udp_has_pseudo_sum(p))
-		return xdp_leave(LB_XDP_PASS_CHECKSUM);
+		return xdp_pass_to_tc(LB_XDP_PASS_CHECKSUM);
 	return xdp_find_hop(route, to_peer.hop, p->ipv6, p->ipv6 ? to->peer : &to->peer[3],
 			    udp_ip_len(p) + sizeof(p->uh) + p->bytes) &&
 	       xdp_admits_datagram(route, f, found->entry, found->leg);

@@ -251,10 +251,11 @@ void lb_worker_freeze_sticky(struct lb_worker *w, bool on)
 	lb_listeners_freeze_sticky(&w->listeners, on);
 }
 
-void lb_worker_leave_listeners(struct lb_worker *w,
-			       bool (*is_kept)(const struct lb_addr *addr, void *arg), void *arg)
+void lb_worker_hand_over_listeners(struct lb_worker *w,
+				   bool (*is_kept)(const struct lb_addr *addr, void *arg),
+				   void *arg)
 {
-	lb_listeners_leave(&w->listeners, is_kept, arg);
+	lb_listeners_hand_over(&w->listeners, is_kept, arg);
 }
 
 static size_t worker_count_rules(const struct lb_worker *w)

@@ -71,8 +71,9 @@ void lb_worker_visit_rules(struct lb_worker *w,
 				      uint8_t *filter),
 			   void *arg);
 void lb_worker_freeze_sticky(struct lb_worker *w, bool on);
-void lb_worker_leave_listeners(struct lb_worker *w,
-			       bool (*is_kept)(const struct lb_addr *addr, void *arg), void *arg);
+void lb_worker_hand_over_listeners(struct lb_worker *w,
+				   bool (*is_kept)(const struct lb_addr *addr, void *arg),
+				   void *arg);
 /* Begins to serve in a thread of its own. 0 or -errno. */
 int lb_worker_start(struct lb_worker *w);
 

@@ -21,7 +21,7 @@ static __always_inline void nat_drop_slot(struct lb_nat_backend *b)
 }
 
 /* The flow's handshake is complete or given up. */
-static __always_inline void nat_leave_half(struct lb_nat_backend *b, const struct lb_nat_side *s)
+static __always_inline void nat_release_half(struct lb_nat_backend *b, const struct lb_nat_side *s)
 {
 	__sync_fetch_and_add(&b->half, -1);
 	if (s->rated)
@@ -144,7 +144,7 @@ __noinline __u32 nat_pay(__u32 entry, __u32 bits)
 	owed = live & bits;
 	b = nat_backend_of(s->backend);
 	if (b && owed & LB_NAT_HALF)
-		nat_leave_half(b, s);
+		nat_release_half(b, s);
 	if (b && owed & LB_NAT_SLOT)
 		nat_drop_slot(b);
 	if (owed & LB_NAT_SLOT)

@@ -64,7 +64,7 @@ static __always_inline void xdp_count(void *counters, __u32 which)
 }
 
 /* Counts a packet that is left to TC. Returns false. */
-static __always_inline bool xdp_leave(enum lb_xdp_pass why)
+static __always_inline bool xdp_pass_to_tc(enum lb_xdp_pass why)
 {
 	xdp_count(&lb_xdp_passed, why);
 	return false;

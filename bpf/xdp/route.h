@@ -76,7 +76,7 @@ static __always_inline bool xdp_aim(struct xdp_route *route, __u32 ifindex, __u3
 	route->out = xdp_iface_of(route->shared, ifindex);
 	if (!route->out || !xdp_has_bit(route->in->open | route->in->on_trial, route->out) ||
 	    (route->in->symmetric && back != route->in->ifindex))
-		return xdp_leave(LB_XDP_PASS_PAIR);
+		return xdp_pass_to_tc(LB_XDP_PASS_PAIR);
 	return true;
 }
 
@@ -90,12 +90,12 @@ static __always_inline bool xdp_find_hop(struct xdp_route *route, __u32 hop, boo
 	struct lb_xdp_neighbour next = {.ifindex = route->out->ifindex};
 
 	if (bytes > route->out->mtu)
-		return xdp_leave(LB_XDP_PASS_SIZE);
+		return xdp_pass_to_tc(LB_XDP_PASS_SIZE);
 	if (hop != LB_GRAFT_HOP_PEER) {
 		const struct lb_graft_gateway *gateway = bpf_map_lookup_elem(&lb_graft_hops, &hop);
 
 		if (!gateway || (gateway->family != AF_INET && gateway->family != AF_INET6))
-			return xdp_leave(LB_XDP_PASS_HOP);
+			return xdp_pass_to_tc(LB_XDP_PASS_HOP);
 		ipv6 = gateway->family == AF_INET6;
 		peer = gateway->addr;
 	}
@@ -103,7 +103,7 @@ static __always_inline bool xdp_find_hop(struct xdp_route *route, __u32 hop, boo
 	for (int i = 0; ipv6 && i < 4; i++)
 		next.addr[i] = peer[i];
 	route->hop = xdp_mac_of(&next, route->now);
-	return route->hop || xdp_leave(LB_XDP_PASS_HOP);
+	return route->hop || xdp_pass_to_tc(LB_XDP_PASS_HOP);
 }
 
 /*

@@ -194,7 +194,7 @@ static __always_inline bool xdp_admits_segment(const struct xdp_route *route,
 	int is_sample;
 
 	if ((p->leg & 1 ? leg : other)->flags & LB_GRAFT_AT_TC)
-		return xdp_leave(LB_XDP_PASS_FLOW);
+		return xdp_pass_to_tc(LB_XDP_PASS_FLOW);
 	if (xdp_takes_no_samples(route))
 		return true;
 	pair = xdp_sampled_pair(route);
@@ -204,7 +204,7 @@ static __always_inline bool xdp_admits_segment(const struct xdp_route *route,
 	else
 		is_sample = th->ack && xdp_sample_ack(pair, flow, bpf_ntohl(th->ack_seq),
 						      graft_window_of(p, leg));
-	return is_sample || !(pair & XDP_ON_TRIAL) || xdp_leave(LB_XDP_PASS_PAIR);
+	return is_sample || !(pair & XDP_ON_TRIAL) || xdp_pass_to_tc(LB_XDP_PASS_PAIR);
 }
 
 /* The same for a datagram from <leg> of the flow <f> in <entry>. */
@@ -218,7 +218,7 @@ static __always_inline bool xdp_admits_datagram(const struct xdp_route *route,
 	pair = xdp_sampled_pair(route);
 	return xdp_sample_datagram(pair, LB_XDP_SLOT_FLOW + entry * 2 + leg, f->begin_ns,
 				   leg ? f->side[0].datagrams : f->side[1].datagrams) ||
-	       !(pair & XDP_ON_TRIAL) || xdp_leave(LB_XDP_PASS_PAIR);
+	       !(pair & XDP_ON_TRIAL) || xdp_pass_to_tc(LB_XDP_PASS_PAIR);
 }
 
 #endif

@@ -62,7 +62,7 @@ static void joining_a_long_queue_costs_so_much(void **state)
 			assert_int_equal(lb_select_wait(fx.select, &many[i], MANY), 0);
 		}
 		for (int i = 0; i < MANY; i++)
-			assert_null(lb_select_leave(fx.select, &many[i]));
+			assert_null(lb_select_dequeue(fx.select, &many[i]));
 		print_message("%d clients, %d connections: %.0f ns to join and leave\n", clients,
 			      MANY, (double)(lb_clock_ns() - begin) / MANY);
 		lb_select_free(&fx.select);

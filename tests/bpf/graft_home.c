@@ -184,7 +184,7 @@ static void a_takeover_that_finds_no_tables_touches_nothing(void **state)
 	next = open_as(&beside, &report);
 	assert_true(report.adopted);
 	assert_int_equal(lb_graft_table_entry(next, 3)->stage, LB_GRAFT_FULL);
-	lb_graft_table_leave(t);
+	lb_graft_table_hand_over(t);
 	assert_int_equal(lb_graft_table_attach(next, NULL, 0), 0);
 	lb_graft_table_close(t, true);
 	lb_graft_table_close(next, false);

@@ -12,7 +12,7 @@
 #include <bpf/bpf.h>
 
 #include "sandbox.h"
-#include "tcp/sockets/sockmap/leave.h"
+#include "tcp/sockets/sockmap/exit.h"
 #include "tcp/sockets/sockmap/slots.h"
 #include "tcp/sockets/sockmap/sockmap.h"
 #include "unit/tcp/session/handover.h"

@@ -190,7 +190,7 @@ static void tokens_move_with_the_rule(void **state)
 	open_flow(false, 40001);
 	lb_nat_rate_copy(nat, &(struct lb_nat_rate_target){.rule = RULE, .limit = limit}, 1,
 			 lb_clock_ns());
-	lb_nat_rate_leave(nat, RULE);
+	lb_nat_rate_release(nat, RULE);
 	assert_int_equal(lb_rate_limit_take(limit, &addr, lb_clock_ns(), &until),
 			 LB_RATE_LIMIT_TAKEN);
 	assert_int_equal(lb_rate_limit_take(limit, &addr, lb_clock_ns(), &until),
@@ -288,7 +288,7 @@ static void a_rule_enters_with_more_clients_than_the_kernel_holds(void **state)
 	uint64_t now = lb_clock_ns() + HOUR, until;
 
 	begin(false, 2, 0);
-	lb_nat_rate_leave(nat, RULE);
+	lb_nat_rate_release(nat, RULE);
 	for (uint32_t i = 0; i < LB_NAT_BUCKETS_MAX + 100; i++) {
 		addr.in4.sin_addr.s_addr = htonl(0x0c000000 + i);
 		(void)lb_rate_limit_take(limit, &addr, now, &until);

@@ -420,10 +420,10 @@ void lb_gossip_say(struct lb_gossip *g, uint64_t id, enum lb_wire_section kind,
 	pthread_mutex_unlock(&g->lock);
 }
 
-void lb_gossip_leave(struct lb_gossip *g)
+void lb_gossip_withdraw(struct lb_gossip *g)
 {
 	pthread_mutex_lock(&g->lock);
-	lb_member_leave(g->members, gossip_now_us());
+	lb_member_withdraw(g->members, gossip_now_us());
 	gossip_plan(g);
 	pthread_mutex_unlock(&g->lock);
 }

@@ -102,7 +102,7 @@ int lb_gossip_read_keys(struct lb_gossip *g, const char *path, char why[LB_GOSSI
 void lb_gossip_say(struct lb_gossip *g, uint64_t id, enum lb_wire_section kind,
 		   const uint8_t *bytes, size_t len);
 /* Starts to tell the other members that this node leaves. */
-void lb_gossip_leave(struct lb_gossip *g);
+void lb_gossip_withdraw(struct lb_gossip *g);
 /* Whether enough members have been told that this node leaves. */
 bool lb_gossip_left(const struct lb_gossip *g);
 

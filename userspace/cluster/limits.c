@@ -207,10 +207,10 @@ void lb_limits_silent(struct lb_limits *l, uint64_t id)
 	limits_unlock(l);
 }
 
-void lb_limits_leave(struct lb_limits *l, uint64_t id, uint64_t now_us)
+void lb_limits_withdraw(struct lb_limits *l, uint64_t id, uint64_t now_us)
 {
 	pthread_mutex_lock(&l->lock);
-	lb_share_leave(l->share, id, now_us);
+	lb_share_withdraw(l->share, id, now_us);
 	limits_unlock(l);
 }
 

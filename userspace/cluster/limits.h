@@ -116,7 +116,7 @@ lb_limits_connect(struct lb_limits *l, const struct lb_share_ask *ask, uint64_t 
 /* See the functions lb_share_*() with the same names in share.h. */
 int lb_limits_join(struct lb_limits *l, uint64_t id, uint64_t now_us);
 void lb_limits_silent(struct lb_limits *l, uint64_t id);
-void lb_limits_leave(struct lb_limits *l, uint64_t id, uint64_t now_us);
+void lb_limits_withdraw(struct lb_limits *l, uint64_t id, uint64_t now_us);
 void lb_limits_receive(struct lb_limits *l, uint64_t id, const uint8_t *bytes, size_t len,
 		       uint64_t now_us);
 /* To be called every LB_SHARE_TICK_MS. Calls <say> for at most LB_SHARE_FANOUT nodes. */

@@ -203,7 +203,7 @@ void lb_member_set_config(struct lb_membership *g, uint32_t config_hash)
 	member_announce(g, g->self);
 }
 
-void lb_member_leave(struct lb_membership *g, uint64_t now_us)
+void lb_member_withdraw(struct lb_membership *g, uint64_t now_us)
 {
 	member_advance(g, now_us);
 	if (g->leaving)

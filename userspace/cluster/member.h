@@ -155,7 +155,7 @@ int lb_member_say(struct lb_membership *g, uint64_t id, enum lb_wire_section kin
 size_t lb_member_section_max(void);
 
 /* From now on this node only tells the other members that it leaves. */
-void lb_member_leave(struct lb_membership *g, uint64_t now_us);
+void lb_member_withdraw(struct lb_membership *g, uint64_t now_us);
 /* Whether enough members have been told that this node leaves. */
 bool lb_member_left(const struct lb_membership *g);
 

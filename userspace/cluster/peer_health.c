@@ -146,7 +146,7 @@ int lb_peer_health_join(struct lb_peer_health *o, uint64_t id, const char *name)
 	return err;
 }
 
-void lb_peer_health_leave(struct lb_peer_health *o, uint64_t id)
+void lb_peer_health_withdraw(struct lb_peer_health *o, uint64_t id)
 {
 	struct node *n;
 

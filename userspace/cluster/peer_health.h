@@ -90,7 +90,7 @@ bool lb_peer_health_vouch(struct lb_peer_health *o, uint64_t subject, bool up, u
 /* Node <id> is present. May be called again for a known node. Returns 0 or -ENOMEM. */
 int lb_peer_health_join(struct lb_peer_health *o, uint64_t id, const char *name);
 /* Node <id> is no longer present. */
-void lb_peer_health_leave(struct lb_peer_health *o, uint64_t id);
+void lb_peer_health_withdraw(struct lb_peer_health *o, uint64_t id);
 /*
  * Handles a message from node <id>. It is dropped if the node has not joined or the length is
  * wrong.

@@ -556,7 +556,7 @@ void lb_share_silent(struct lb_share *s, uint64_t id)
 		n->there = false;
 }
 
-void lb_share_leave(struct lb_share *s, uint64_t id, uint64_t now_us)
+void lb_share_withdraw(struct lb_share *s, uint64_t id, uint64_t now_us)
 {
 	struct node *n = share_node(s, id);
 	uint32_t at;

@@ -187,7 +187,7 @@ int lb_share_join(struct lb_share *s, uint64_t id, uint64_t now_us);
 /* Node <id> is silent. It keeps its own quota. */
 void lb_share_silent(struct lb_share *s, uint64_t id);
 /* Node <id> has left, or was silent for so long that it has been forgotten. */
-void lb_share_leave(struct lb_share *s, uint64_t id, uint64_t now_us);
+void lb_share_withdraw(struct lb_share *s, uint64_t id, uint64_t now_us);
 
 /* Returns the key for <label>: a hash that is the same on every node. */
 uint64_t lb_share_key(const struct lb_share_label *label);

@@ -32,7 +32,7 @@ bool lb_slots_take_rule(struct lb_flow_slots *s)
 
 bool lb_slots_end_wait(struct lb_flow_slots *s, struct lb_waiter *w)
 {
-	s->has_rule_slot = lb_rule_limit_leave(s->rule->limit, w);
+	s->has_rule_slot = lb_rule_limit_dequeue(s->rule->limit, w);
 	return s->has_rule_slot;
 }
 

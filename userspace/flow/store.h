@@ -14,7 +14,7 @@
 #include "flow/account/account.h"
 #include "flow/copy.h"
 #include "flow/snapshot.h"
-#include "loop/rota.h"
+#include "loop/rotation.h"
 
 /* A slice is the work for one event-loop iteration. It ends when its prices add up to this. */
 #define LB_FLOW_SLICE           8192u
@@ -134,7 +134,7 @@ struct lb_flow_store {
 };
 
 /* All stores of the daemon: the sessions of each worker, TCP's flow tables, and UDP's shards. */
-#define LB_FLOW_STORES_MAX (LB_WORKERS_MAX + 2 * LB_ROTA_SEATS_MAX)
+#define LB_FLOW_STORES_MAX (LB_WORKERS_MAX + 2 * LB_ROTATION_SEATS_MAX)
 struct lb_flow_stores {
 	struct lb_flow_store *all[LB_FLOW_STORES_MAX];
 	uint32_t count; /* atomic */

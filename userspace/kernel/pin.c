@@ -315,10 +315,10 @@ void lb_pin_close(struct lb_pin *pin)
 	pin_remove_pins(pin);
 	/* This fails when another program keeps files there. That program has to remove them. */
 	unlinkat(pin->root_fd, pin->name, AT_REMOVEDIR);
-	lb_pin_leave(pin);
+	lb_pin_hand_over(pin);
 }
 
-void lb_pin_leave(struct lb_pin *pin)
+void lb_pin_hand_over(struct lb_pin *pin)
 {
 	if (!pin->open)
 		return;

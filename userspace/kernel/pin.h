@@ -73,7 +73,7 @@ void lb_pin_close(struct lb_pin *pin);
  * Closes the descriptors and leaves the pins to another daemon, which pins its own objects under
  * these names. Harmless on a zeroed struct; leaves it zeroed.
  */
-void lb_pin_leave(struct lb_pin *pin);
+void lb_pin_hand_over(struct lb_pin *pin);
 /*
  * Removes the pins that a dead daemon has left under the names of <objects>, and the directory when
  * it is then empty. Calls <removed> (may be NULL) for each removed pin. 0, also when there are no

@@ -250,7 +250,7 @@ enum holds {
 /* One client's way through the routes. */
 struct search {
 	const struct lb_router *router;
-	const struct lb_greeting *g;
+	const struct lb_preread *pre;
 	const struct lb_route_choice *found;
 	uint8_t *named; /* a bit for each set: it has the client's name */
 };
@@ -265,11 +265,11 @@ static enum holds router_either(enum holds a, enum holds b)
 	return a == NO || b == NO || a == YES || b == YES ? MAX(a, b) : MIN(a, b);
 }
 
-static enum holds router_has_hello(const struct lb_greeting *g)
+static enum holds router_has_hello(const struct lb_preread *pre)
 {
-	if (g->hello)
+	if (pre->hello)
 		return YES;
-	return g->may_be_hello ? OPEN_FOR_HELLO : NO;
+	return pre->may_be_hello ? OPEN_FOR_HELLO : NO;
 }
 
 /* The handshake will agree on the first protocol of <tls> that the client offers. NULL: on none. */
@@ -292,47 +292,47 @@ static bool router_has_alpn(const struct search *s, const struct set *set)
 
 	if (!m->alpn_count)
 		return true;
-	agreed = tls->enabled ? router_agreed(tls, s->g->hello) : NULL;
+	agreed = tls->enabled ? router_agreed(tls, s->pre->hello) : NULL;
 	for (size_t i = 0; i < m->alpn_count; i++)
 		if (tls->enabled ? agreed && !strcmp(agreed, m->alpn[i])
-				 : lb_client_hello_offers(s->g->hello, m->alpn[i]))
+				 : lb_client_hello_offers(s->pre->hello, m->alpn[i]))
 			return true;
 	return false;
 }
 
-static enum holds router_has_text(const struct lb_greeting *g, const struct lb_route_match *m)
+static enum holds router_has_text(const struct lb_preread *pre, const struct lb_route_match *m)
 {
-	size_t have = g->len > m->first_bytes_at ? g->len - m->first_bytes_at : 0;
+	size_t have = pre->len > m->first_bytes_at ? pre->len - m->first_bytes_at : 0;
 	enum holds holds = lb_match_texts_count(m) ? NO : YES;
 
 	for (size_t i = 0; i < lb_match_texts_count(m); i++) {
 		const struct lb_text *text = lb_match_text(m, i);
 
 		if (have &&
-		    memcmp(g->data + m->first_bytes_at, text->data, MIN(have, text->size)) != 0)
+		    memcmp(pre->data + m->first_bytes_at, text->data, MIN(have, text->size)) != 0)
 			continue;
 		if (have >= text->size)
 			return YES;
-		if (!g->ended)
+		if (!pre->ended)
 			holds = OPEN_FOR_BYTES;
 	}
 	return holds;
 }
 
-/* <hello>: whether the data of <g> are a ClientHello. */
-static enum holds router_sends(const struct lb_greeting *g, enum holds hello, unsigned int wanted)
+/* <hello>: whether the data of <pre> are a ClientHello. */
+static enum holds router_sends(const struct lb_preread *pre, enum holds hello, unsigned int wanted)
 {
 	unsigned int possible = hello == NO ? 0 : 1u << LB_SENDS_TLS;
 
-	if (hello != YES && (g->len || !g->ended))
+	if (hello != YES && (pre->len || !pre->ended))
 		possible |= 1u << LB_SENDS_OTHER;
-	if (hello != YES && !g->len)
+	if (hello != YES && !pre->len)
 		possible |= 1u << LB_SENDS_NOTHING;
 	if (!wanted || !(possible & ~wanted))
 		return YES;
 	if (!(possible & wanted))
 		return NO;
-	return g->len ? OPEN_FOR_HELLO : OPEN_FOR_BYTES;
+	return pre->len ? OPEN_FOR_HELLO : OPEN_FOR_BYTES;
 }
 
 /* The conditions of <set> on data. A route that terminates TLS sees them decrypted. */
@@ -340,34 +340,34 @@ static enum holds router_has_data(const struct search *s, const struct set *set)
 {
 	const struct lb_rule_config *rule = s->router->config;
 	const struct lb_route_match *m = set->match;
-	const struct lb_greeting *g = s->g;
+	const struct lb_preread *pre = s->pre;
 	unsigned int wanted = lb_match_sends(m);
-	enum holds hello = router_has_hello(g);
+	enum holds hello = router_has_hello(pre);
 
 	if (!lb_match_needs_payload(m))
-		return router_sends(g, hello, wanted);
+		return router_sends(pre, hello, wanted);
 	if (!lb_config_route_terminates(rule, &rule->sni[set->route]))
-		return g->decrypted
-			       ? NO
-			       : router_both(router_has_text(g, m), router_sends(g, hello, wanted));
-	if (!g->decrypted)
+		return pre->decrypted ? NO
+				      : router_both(router_has_text(pre, m),
+						    router_sends(pre, hello, wanted));
+	if (!pre->decrypted)
 		return router_both(hello, OPEN_FOR_TLS);
-	return router_both(router_has_text(g, m),
-			   wanted & 1u << LB_SENDS_TLS ? YES : router_sends(g, NO, wanted));
+	return router_both(router_has_text(pre, m),
+			   wanted & 1u << LB_SENDS_TLS ? YES : router_sends(pre, NO, wanted));
 }
 
 static enum holds router_set_holds(const struct search *s, uint32_t number)
 {
 	const struct set *set = &s->router->sets[number];
 	const struct lb_route_match *m = set->match;
-	enum holds hello = m->names_count || m->alpn_count ? router_has_hello(s->g) : YES;
+	enum holds hello = m->names_count || m->alpn_count ? router_has_hello(s->pre) : YES;
 
 	if (hello == NO)
 		return NO;
-	if (s->g->hello && ((m->names_count && !(s->named[number / 8] & 1u << number % 8)) ||
-			    !router_has_alpn(s, set)))
+	if (s->pre->hello && ((m->names_count && !(s->named[number / 8] & 1u << number % 8)) ||
+			      !router_has_alpn(s, set)))
 		return NO;
-	if (set->clients && !lb_acl_allows(set->clients, s->g->client))
+	if (set->clients && !lb_acl_allows(set->clients, s->pre->client))
 		return NO;
 	return router_both(hello, router_has_data(s, set));
 }
@@ -399,8 +399,8 @@ static enum holds router_by_order(struct search *s)
 	uint32_t first = 0;
 
 	memset(s->named, 0, r->sets_count / 8 + 1);
-	if (s->g->hello)
-		lb_sni_find(r->names, s->g->hello->name, router_note_name, s);
+	if (s->pre->hello)
+		lb_sni_find(r->names, s->pre->hello->name, router_note_name, s);
 	for (size_t i = 0; i < r->config->sni_count; i++) {
 		const struct lb_sni_config *route = &r->config->sni[i];
 		enum holds holds = router_route_holds(s, first, route->match_count);
@@ -425,7 +425,7 @@ static bool router_take_name(void *arg, uint32_t set)
 
 static enum holds router_by_name(struct search *s)
 {
-	lb_sni_find(s->router->names, s->g->hello->name, router_take_name, s);
+	lb_sni_find(s->router->names, s->pre->hello->name, router_take_name, s);
 	return s->found ? YES : NO;
 }
 
@@ -435,11 +435,11 @@ static bool router_shares_tls(const struct lb_router *r, const struct lb_route_c
 	return route->tls && route->tls == r->own.tls;
 }
 
-enum lb_routing lb_router_find(const struct lb_router *router, const struct lb_greeting *g,
+enum lb_routing lb_router_find(const struct lb_router *router, const struct lb_preread *pre,
 			       const struct lb_route_choice **ret)
 {
 	uint8_t named[SETS_MAX / 8 + 1];
-	struct search s = {.router = router, .g = g, .named = named};
+	struct search s = {.router = router, .pre = pre, .named = named};
 	enum holds holds = lb_config_routes_by_order(router->config) ? router_by_order(&s)
 								     : router_by_name(&s);
 
@@ -457,7 +457,7 @@ enum lb_routing lb_router_find(const struct lb_router *router, const struct lb_g
 	}
 	if (holds == NO && router->config->backends_count)
 		s.found = &router->own;
-	if (!s.found || (g->decrypted && !router_shares_tls(router, s.found)))
+	if (!s.found || (pre->decrypted && !router_shares_tls(router, s.found)))
 		return LB_ROUTING_NONE;
 	*ret = s.found;
 	return LB_ROUTING_FOUND;

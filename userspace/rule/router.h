@@ -17,7 +17,7 @@
 #include "tls/client_hello.h"
 
 /* No condition looks at more than so many of a client's first bytes. */
-#define LB_GREETING_BYTES (LB_FIRST_BYTES_AT_MAX + LB_FIRST_BYTES_MAX)
+#define LB_PREREAD_BYTES (LB_FIRST_BYTES_AT_MAX + LB_FIRST_BYTES_MAX)
 
 struct lb_backend_tls;
 struct lb_router;
@@ -35,7 +35,7 @@ struct lb_route_choice {
 };
 
 /* What is known about a client. */
-struct lb_greeting {
+struct lb_preread {
 	const struct lb_addr *client;
 	const struct lb_client_hello *hello; /* NULL: there is none, or not yet */
 	bool may_be_hello;                   /* more data may complete a ClientHello */
@@ -86,9 +86,9 @@ void lb_router_succeed(struct lb_router *router, const struct lb_router *old);
 
 /*
  * Selects the route for a client. With LB_ROUTING_FOUND or LB_ROUTING_REFUSED, *ret is that route.
- * With LB_ROUTING_NEEDS_TLS it is the rule itself. For `sni`, <g> must have a ClientHello.
+ * With LB_ROUTING_NEEDS_TLS it is the rule itself. For `sni`, <pre> must have a ClientHello.
  */
-enum lb_routing lb_router_find(const struct lb_router *router, const struct lb_greeting *g,
+enum lb_routing lb_router_find(const struct lb_router *router, const struct lb_preread *pre,
 			       const struct lb_route_choice **ret);
 
 #endif

@@ -73,13 +73,13 @@ static void cluster_count_member(struct lb_cluster *c, const struct lb_member_vi
 	if (event == LB_MEMBER_JOINED)
 		err = lb_peer_health_join(c->peer_health, m->id, m->name);
 	else if (event == LB_MEMBER_DIED || event == LB_MEMBER_WENT)
-		lb_peer_health_leave(c->peer_health, m->id);
+		lb_peer_health_withdraw(c->peer_health, m->id);
 	if (event == LB_MEMBER_JOINED && !err)
 		err = lb_limits_join(c->limits, m->id, cluster_now_us());
 	else if (event == LB_MEMBER_DIED)
 		lb_limits_silent(c->limits, m->id);
 	else if (event == LB_MEMBER_WENT || event == LB_MEMBER_FORGOTTEN)
-		lb_limits_leave(c->limits, m->id, cluster_now_us());
+		lb_limits_withdraw(c->limits, m->id, cluster_now_us());
 	if (err)
 		lb_err("cluster: %s is not counted among those that share: %s", m->name,
 		       strerror(-err));
@@ -496,7 +496,7 @@ static void cluster_begin_withdrawal(void *arg)
 {
 	struct lb_cluster *c = arg;
 
-	lb_gossip_leave(c->gossip);
+	lb_gossip_withdraw(c->gossip);
 	lb_timer_init(&c->withdrawal, cluster_on_withdraw);
 	lb_timer_start(c->loop, &c->withdrawal, 0);
 }

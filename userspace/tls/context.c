@@ -569,7 +569,7 @@ bool lb_tls_context_is_truncated(void)
 	       ERR_GET_REASON(e) == SSL_R_UNEXPECTED_EOF_WHILE_READING;
 }
 
-void lb_tls_context_leave(SSL *ssl)
+void lb_tls_context_release_ssl(SSL *ssl)
 {
 	if (!ssl)
 		return;

@@ -117,6 +117,6 @@ bool lb_tls_context_is_truncated(void);
  * Frees <ssl>, which may be NULL, without sending anything to the peer. Its session can still be
  * resumed.
  */
-void lb_tls_context_leave(SSL *ssl);
+void lb_tls_context_release_ssl(SSL *ssl);
 
 #endif

@@ -426,7 +426,7 @@ static void adopt_forget(struct lb_udp_entry *e)
 	e->rule = NULL;
 }
 
-void lb_udp_leave(struct lb_udp *u)
+void lb_udp_hand_over(struct lb_udp *u)
 {
 	LB_UDP_BARRIER(u);
 

@@ -3,7 +3,7 @@
  * How UDP flows go from one daemon to the next. Only a daemon that serves writes the table and
  * reads the sockets. As in udp.h, <u> is the last worker's shard.
  *
- *                   lb_udp_adopt()           lb_udp_pause()           lb_udp_leave()
+ *                   lb_udp_adopt()           lb_udp_pause()           lb_udp_hand_over()
  *     made, paused ---------------> serves ----------------> paused ---------------> has nothing
  *                                          <----------------
  *                                           lb_udp_resume()
@@ -33,6 +33,6 @@ void lb_udp_resume(struct lb_udp *u);
 /* lb_udp_ports_list(), for a commit. The sockets stay open until lb_udp_resume(). */
 uint32_t lb_udp_list_ports(struct lb_udp *u, uint32_t skip, struct lb_udp_port_fd *ret);
 /* Forgets all flows, which the next daemon has now, and closes all sockets. */
-void lb_udp_leave(struct lb_udp *u);
+void lb_udp_hand_over(struct lb_udp *u);
 
 #endif

@@ -212,8 +212,8 @@ static bool begin_draw_client_port(struct begin *b)
 		return begin_lacks_port(b);
 	if (!lb_udp_client_port_take(b->entry, b->client->key.peer_port))
 		return true;
-	lb_udp_ports_leave(&b->entry->port, &lb_udp_flow_of(b->entry)->side[LB_LEG_BACKEND].key,
-			   true);
+	lb_udp_ports_release(&b->entry->port, &lb_udp_flow_of(b->entry)->side[LB_LEG_BACKEND].key,
+			     true);
 	return begin_refuse(b, LB_REASON_NO_SOURCE);
 }
 

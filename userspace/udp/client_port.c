@@ -219,11 +219,11 @@ bool lb_udp_client_port_follow(struct lb_udp_entry *e)
 		return false;
 	e->check = LB_UDP_NO_CHECK;
 	lb_udp_client_port_return(e);
-	lb_udp_ports_leave(&e->port, &key, true);
+	lb_udp_ports_release(&e->port, &key, true);
 	e->renew_ms = 0;
 	e->port = lb_udp_ports_draw(e->udp->ports, &key, LB_UDP_NO_ENTRY);
 	if (e->port && client_port_start(e, f->side[LB_LEG_BACKEND].key.own_port))
-		lb_udp_ports_leave(&e->port, &key, true);
+		lb_udp_ports_release(&e->port, &key, true);
 	return e->port;
 }
 
@@ -236,11 +236,11 @@ void lb_udp_client_port_adopt(struct lb_udp_entry *e)
 
 	/* The backend does not see the socket's port, so another will do if that one is taken. */
 	if (f->socket_port && lb_udp_entry_at_socket(e->udp, &key) != LB_UDP_NO_ENTRY)
-		lb_udp_ports_leave(&e->port, &key, true);
+		lb_udp_ports_release(&e->port, &key, true);
 	if (f->socket_port && !e->port)
 		e->port = lb_udp_ports_draw(e->udp->ports, &key, LB_UDP_NO_ENTRY);
 	if (e->port && client_port_start(e, f->side[LB_LEG_BACKEND].key.own_port))
-		lb_udp_ports_leave(&e->port, &key, true);
+		lb_udp_ports_release(&e->port, &key, true);
 }
 
 static lb_port client_port_shown(void *arg, const struct lb_steer_key *flow)

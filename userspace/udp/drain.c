@@ -83,7 +83,7 @@ void lb_udp_drain(struct lb_udp *u)
 		return;
 	lb_udp_for_each_shard (s, u)
 		s->stop_ns = lb_loop_now_ns(u->loop);
-	lb_udp_listeners_leave_group(u);
+	lb_udp_listeners_exit_group(u);
 	lb_udp_for_each_shard (s, u)
 		drain_begin(s);
 }

@@ -128,7 +128,7 @@ void lb_udp_entry_give_back(struct lb_udp_entry *e)
 	lb_udp_client_port_return(e);
 	lb_udp_range_note_end(e->udp, &at_socket);
 	lb_udp_table_unlink(&e->udp->opts.table, LB_LEG_BACKEND, lb_udp_number(e));
-	lb_udp_ports_leave(&e->port, &f->side[LB_LEG_BACKEND].key, f->from_client);
+	lb_udp_ports_release(&e->port, &f->side[LB_LEG_BACKEND].key, f->from_client);
 	lb_udp_clear(f);
 	lb_udp_entry_set_free(e);
 }
@@ -426,11 +426,11 @@ void lb_udp_unwatch(struct lb_udp_entry *e)
 	lb_list_remove(&e->sibling);
 	e->check = LB_UDP_NO_CHECK;
 	lb_udp_evict_spare(e);
-	lb_udp_tracked_leave(e);
+	lb_udp_tracked_release(e);
 	e->is_open = false;
 	lb_count(&e->udp->on_path[e->counted_on], (uint64_t)-1);
 	lb_count(&e->udp->open_count, (uint64_t)-1);
 	if (!e->unawaited)
 		lb_count(&e->udp->awaited_count, (uint64_t)-1);
-	lb_udp_flow_socket_leave(e);
+	lb_udp_flow_socket_release(e);
 }

@@ -84,7 +84,7 @@ bool lb_udp_flow_socket_open(struct lb_udp_entry *e, const struct lb_udp_listene
 	return true;
 }
 
-void lb_udp_flow_socket_leave(struct lb_udp_entry *e)
+void lb_udp_flow_socket_release(struct lb_udp_entry *e)
 {
 	struct lb_udp_flow_socket *s = lb_udp_flow_socket_of(e);
 

@@ -129,7 +129,7 @@ static void forward_on_question(struct lb_udp *u, struct lb_udp_inbox_message *m
 
 static void forward_lose_question(struct lb_udp *u, const struct lb_udp_inbox_message *msg)
 {
-	lb_udp_lane_leave(u, msg->question.lane);
+	lb_udp_lane_release(u, msg->question.lane);
 	forward_drop(u, LB_UDP_DROP_OVERFLOW, &msg->datagrams);
 }
 

@@ -333,7 +333,7 @@ int lb_udp_listener_bind_beside(const struct lb_udp_listener *l, const struct lb
 /* Forwards the questions that have come. The kernel refuses further ones at our own sockets. */
 void lb_udp_listeners_refuse_questions(struct lb_udp *u);
 /* Lets the kernel give new conversations to the other daemons that share the listeners. */
-void lb_udp_listeners_leave_group(struct lb_udp *u);
+void lb_udp_listeners_exit_group(struct lb_udp *u);
 /* Closes all listeners. Events of this iteration may point to them, so they are freed after it. */
 void lb_udp_listeners_close(struct lb_udp *u);
 /* Frees the closed listeners, outside of an event-loop iteration. */
@@ -363,7 +363,7 @@ bool lb_udp_flow_socket_open(struct lb_udp_entry *e, const struct lb_udp_listene
 /* Closes the flow sockets with <port> (0: all). Their flows end, unless they have a listener. */
 void lb_udp_close_flow_sockets(struct lb_udp *u, uint16_t port);
 /* <e> has ended. Its socket, if it has one, may still be used for the last answer. */
-void lb_udp_flow_socket_leave(struct lb_udp_entry *e);
+void lb_udp_flow_socket_release(struct lb_udp_entry *e);
 
 /* --- forward.c -------------------------------------------------------------------------------- */
 

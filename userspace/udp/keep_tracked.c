@@ -309,7 +309,7 @@ void lb_udp_tracked_inherit(struct lb_udp_entry *e)
 	tracked_hold_leg(e, LB_LEG_BACKEND, ms, how);
 }
 
-void lb_udp_tracked_leave(struct lb_udp_entry *e)
+void lb_udp_tracked_release(struct lb_udp_entry *e)
 {
 	uint64_t rest_ms = e->rule->config->udp.rest_ms;
 

@@ -40,7 +40,7 @@ void lb_udp_tracked_visit(struct lb_udp_entry *e, bool bypasses, bool make);
  */
 void lb_udp_tracked_inherit(struct lb_udp_entry *e);
 /* The flow of <e> ends, or goes to the next daemon. It still has its rule. */
-void lb_udp_tracked_leave(struct lb_udp_entry *e);
+void lb_udp_tracked_release(struct lb_udp_entry *e);
 /* Deletes the entry towards the backend. With the port's next flow it would become a stream. */
 void lb_udp_tracked_forget_port(const struct lb_udp_entry *e);
 

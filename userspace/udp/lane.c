@@ -93,7 +93,7 @@ static void lane_subtract(struct lb_udp *u, struct lb_udp_lane *lane, uint32_t d
 	free(lane);
 }
 
-void lb_udp_lane_leave(struct lb_udp *u, struct lb_udp_lane *lane)
+void lb_udp_lane_release(struct lb_udp *u, struct lb_udp_lane *lane)
 {
 	if (lane)
 		lane_subtract(u, lane, 1);
@@ -165,7 +165,7 @@ bool lb_udp_lane_hold_key(struct lb_udp *u, const struct lb_udp_key *key)
 	if (way.to == u)
 		lb_udp_lane_done(u, way.lane);
 	else
-		lb_udp_lane_leave(u, way.lane);
+		lb_udp_lane_release(u, way.lane);
 	return way.to == u;
 }
 

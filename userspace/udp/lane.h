@@ -31,7 +31,7 @@ struct lb_udp_way lb_udp_lane_enter(struct lb_udp *u, const struct lb_udp_key *k
 /* <u> has handled a datagram of <lane>, which ends there. It leaves the lane at the next flush. */
 void lb_udp_lane_done(struct lb_udp *u, struct lb_udp_lane *lane);
 /* A datagram of <lane> is lost. */
-void lb_udp_lane_leave(struct lb_udp *u, struct lb_udp_lane *lane);
+void lb_udp_lane_release(struct lb_udp *u, struct lb_udp_lane *lane);
 /*
  * Leads the client of <e> to its keeper until the next flush, even if the flow ends. False: the
  * client's next flow already belongs to another shard.

@@ -325,7 +325,7 @@ static void listener_replace_for(struct lb_udp_entry *e, void *arg)
 }
 
 /* A listener stays in its group if a conversation gets no socket, and so depends on it. */
-void lb_udp_listeners_leave_group(struct lb_udp *u)
+void lb_udp_listeners_exit_group(struct lb_udp *u)
 {
 	bool any_leaves = false;
 

@@ -134,7 +134,7 @@ void lb_udp_port_history_take(struct lb_udp_port_history *h, uint16_t port)
 	h->taken++;
 }
 
-void lb_udp_port_history_leave(struct lb_udp_port_history *h, uint16_t port)
+void lb_udp_port_history_release(struct lb_udp_port_history *h, uint16_t port)
 {
 	if (port < h->min || port > h->max)
 		return;

@@ -42,7 +42,7 @@ struct lb_udp_port_history *lb_udp_port_history_of(struct lb_udp_port_histories 
 
 /* Both ignore a port outside of the range. */
 void lb_udp_port_history_take(struct lb_udp_port_history *h, uint16_t port);
-void lb_udp_port_history_leave(struct lb_udp_port_history *h, uint16_t port);
+void lb_udp_port_history_release(struct lb_udp_port_history *h, uint16_t port);
 
 /*
  * Returns 1 for the port that was left last, 2 for the one before, and UINT32_MAX for one that was

@@ -553,7 +553,7 @@ static bool ports_find_old(struct lb_udp_ports *p, struct lb_udp_key *key,
 		if (ports_try_new(p, key, number, &binds))
 			return true;
 		/* Another program has it, or it is reserved. It must not win each draw. */
-		lb_udp_port_history_leave(h, number);
+		lb_udp_port_history_release(h, number);
 	}
 	return false;
 }
@@ -721,11 +721,11 @@ static void ports_leave(struct lb_udp_port *port, const struct lb_udp_key *key, 
 
 	if (!--port->flows)
 		__atomic_fetch_add(&pool->opts.fds->idle, 1, __ATOMIC_RELAXED);
-	lb_udp_port_history_leave(lb_udp_port_history_of(pool->histories, *key, from_client),
-				  port->number);
+	lb_udp_port_history_release(lb_udp_port_history_of(pool->histories, *key, from_client),
+				    port->number);
 }
 
-void lb_udp_ports_leave(struct lb_udp_port **pp, const struct lb_udp_key *key, bool from_client)
+void lb_udp_ports_release(struct lb_udp_port **pp, const struct lb_udp_key *key, bool from_client)
 {
 	if (*pp)
 		ports_leave(LB_TAKE_PTR(*pp), key, from_client);

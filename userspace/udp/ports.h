@@ -87,7 +87,7 @@ struct lb_udp_port *lb_udp_ports_find(struct lb_udp_ports *p, uint16_t number);
  * The flow with <key> has given up its port. <from_client>: it has its client's address. Does
  * nothing for NULL inside.
  */
-void lb_udp_ports_leave(struct lb_udp_port **pp, const struct lb_udp_key *key, bool from_client);
+void lb_udp_ports_release(struct lb_udp_port **pp, const struct lb_udp_key *key, bool from_client);
 
 /* Whether a new flow could get <port>. */
 bool lb_udp_port_may_be_drawn(const struct lb_udp_port *port);

@@ -16,7 +16,7 @@
 /* Most flows end without a system call. */
 #define PRICE_OF_ENDING (LB_FLOW_SLICE / 256)
 
-_Static_assert(LB_UDP_SHARDS_MAX <= LB_ROTA_SEATS_MAX, "LB_FLOW_STORES_MAX has room for all");
+_Static_assert(LB_UDP_SHARDS_MAX <= LB_ROTATION_SEATS_MAX, "LB_FLOW_STORES_MAX has room for all");
 
 static void udp_visit(struct lb_flow_cursor *at, struct lb_udp_entry *e)
 {

@@ -371,7 +371,7 @@ void lb_xdp_adopt_counts(struct lb_xdp *x, const struct lb_xdp_counts *told)
 	pthread_mutex_unlock(&x->lock);
 }
 
-void lb_xdp_leave(struct lb_xdp *x)
+void lb_xdp_hand_over(struct lb_xdp *x)
 {
 	if (x->parts)
 		xdp_stop(x->parts, FAREWELL_NS);

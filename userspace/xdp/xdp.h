@@ -4,7 +4,7 @@
  * thread renews the deadline and runs xdp/interfaces.h, hops.h and pairs.h. The counters and the
  * switch of `lbctl xdp` outlast both. Main thread, if nothing else is said.
  *
- *   unused --lb_xdp_load()--> loaded --lb_xdp_start()--> forwarding --lb_xdp_leave()--> left
+ *   unused --lb_xdp_load()--> loaded --lb_xdp_start()--> forwarding --lb_xdp_hand_over()--> left
  *      ^                         |                           |                           |
  *      +-------------------------+------lb_xdp_unload()------+---------------------------+
  */
@@ -47,7 +47,7 @@ void lb_xdp_adopt_pair(struct lb_xdp *x, const char *in, const char *out);
 /* Takes what the previous daemon has counted so far. It may tell that several times. */
 void lb_xdp_adopt_counts(struct lb_xdp *x, const struct lb_xdp_counts *told);
 /* Another daemon serves. The program forwards for a moment more, until that one replaces it. */
-void lb_xdp_leave(struct lb_xdp *x);
+void lb_xdp_hand_over(struct lb_xdp *x);
 
 /* --- any thread ------------------------------------------------------------------------------- */
 

@@ -75,7 +75,7 @@ static void who_leaves_is_not_missed(void **state)
 
 	cluster(&s, SOME, 4);
 	n = &s.nodes[5];
-	lb_member_leave(n->g, sim_clock(n));
+	lb_member_withdraw(n->g, sim_clock(n));
 	for (uint32_t i = 0; i < 100 && !lb_member_left(n->g); i++)
 		sim_run(&s, period() / 10);
 	assert_true(lb_member_left(n->g));

@@ -244,7 +244,7 @@ static void others_step_in_for_who_goes(void **state)
 	net.cut = 1u << one;
 	for (uint32_t i = 1; i <= NODES; i++)
 		if (i != one)
-			lb_peer_health_leave(net.all[i], one);
+			lb_peer_health_withdraw(net.all[i], one);
 	/* One of the other nodes has become a checker, so there are two again. */
 	assert_int_equal(__builtin_popcount(all_ask(true) & ~net.cut),
 			 NODES - 1 - LB_PEER_HEALTH_CHECKERS);
@@ -294,10 +294,10 @@ static void alone_or_among_too_many_everybody_asks(void **state)
 		assert_int_equal(lb_peer_health_join(net.all[other], i, "more"), 0);
 	assert_false(vouched(other, true));
 	for (uint32_t i = 100; i < 100 + LB_PEER_HEALTH_NODES; i++)
-		lb_peer_health_leave(net.all[other], i);
+		lb_peer_health_withdraw(net.all[other], i);
 	assert_true(vouched(other, true));
 	for (uint32_t i = 1; i <= NODES; i++)
-		lb_peer_health_leave(net.all[other], i);
+		lb_peer_health_withdraw(net.all[other], i);
 	assert_false(vouched(other, true));
 	end();
 }

@@ -51,7 +51,7 @@ static void member_changed(struct sim_node *n, uint64_t id, enum lb_member_event
 	else if (e == LB_MEMBER_DIED)
 		lb_share_silent(s, id);
 	else if (e == LB_MEMBER_WENT || e == LB_MEMBER_FORGOTTEN)
-		lb_share_leave(s, id, sim_clock(n));
+		lb_share_withdraw(s, id, sim_clock(n));
 }
 
 static void new_share(struct field *f, uint32_t i, uint32_t size_min)
@@ -387,7 +387,7 @@ static void who_leaves_leaves_its_share(void **state)
 	count_anew(&f);
 	go(&f, 5000);
 	n = &f.sim.nodes[4];
-	lb_member_leave(n->g, sim_clock(n));
+	lb_member_withdraw(n->g, sim_clock(n));
 	go(&f, 3000);
 	sim_kill(&f.sim, 4);
 	go(&f, 5000);

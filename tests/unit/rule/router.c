@@ -56,7 +56,7 @@ static struct made make(const char *keys)
 }
 
 /* Returns the name of the route, "r" for the rule's backends, or another word for no route. */
-static const char *find(const struct made *m, struct lb_greeting g, const char *client)
+static const char *find(const struct made *m, struct lb_preread pre, const char *client)
 {
 	static const char *const words[] = {[LB_ROUTING_NONE] = "none",
 					    [LB_ROUTING_REFUSED] = "refused",
@@ -68,8 +68,8 @@ static const char *find(const struct made *m, struct lb_greeting g, const char *
 	struct lb_addr addr;
 
 	assert_int_equal(lb_addr_parse(client, &addr), 0);
-	g.client = &addr;
-	routing = lb_router_find(m->router, &g, &route);
+	pre.client = &addr;
+	routing = lb_router_find(m->router, &pre, &route);
 	if (routing != LB_ROUTING_FOUND)
 		return words[routing];
 	return route->rule->config->name + (route->rule == m->rules ? 0 : strlen("r/"));
@@ -83,12 +83,12 @@ static void check_names(const char *keys, const char *const rows[][3], size_t co
 	for (size_t i = 0; i < count; i++) {
 		struct lb_client_hello h = {.alpn = (const uint8_t *)rows[i][1],
 					    .alpn_len = strlen(rows[i][1])};
-		const struct lb_greeting g = {
+		const struct lb_preread pre = {
 			.hello = &h, .data = (const uint8_t *)"\26\3", .len = 2};
 
 		snprintf(h.name, sizeof(h.name), "%s", rows[i][0]);
-		if (strcmp(find(&m, g, "10.1.1.1:1"), rows[i][2]) != 0)
-			fail_msg("%zu: %s: %s", i, rows[i][0], find(&m, g, "10.1.1.1:1"));
+		if (strcmp(find(&m, pre, "10.1.1.1:1"), rows[i][2]) != 0)
+			fail_msg("%zu: %s: %s", i, rows[i][0], find(&m, pre, "10.1.1.1:1"));
 	}
 }
 
@@ -207,14 +207,14 @@ static void the_router_waits_only_while_the_first_open_route_needs_data(void **s
 	assert_int_equal(m.warnings, 0);
 	for (size_t i = 0; i < LB_ARRAY_SIZE(rows); i++) {
 		const char *data = rows[i].data;
-		const struct lb_greeting g = {.data = (const uint8_t *)data,
-					      .len = strlen(data),
-					      .ended = rows[i].ended,
-					      .may_be_hello =
-						      !rows[i].ended && (!*data || *data == 22)};
+		const struct lb_preread pre = {.data = (const uint8_t *)data,
+					       .len = strlen(data),
+					       .ended = rows[i].ended,
+					       .may_be_hello =
+						       !rows[i].ended && (!*data || *data == 22)};
 
-		if (strcmp(find(&m, g, rows[i].client), rows[i].result) != 0)
-			fail_msg("%zu: %s", i, find(&m, g, rows[i].client));
+		if (strcmp(find(&m, pre, rows[i].client), rows[i].result) != 0)
+			fail_msg("%zu: %s", i, find(&m, pre, rows[i].client));
 	}
 }
 

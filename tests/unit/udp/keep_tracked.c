@@ -114,7 +114,7 @@ static void a_crowd_leaves_room_for_other_rules_and_for_streams(void **state)
 static void an_ended_flow_returns_its_time_and_its_place(void **state)
 {
 	count_extended(0);
-	lb_udp_tracked_leave(&entries[0]);
+	lb_udp_tracked_release(&entries[0]);
 	lb_udp_tracked_flush(&udp);
 	assert_int_equal(last.seconds, 31);
 	assert_int_equal(count_extended(0), 1);

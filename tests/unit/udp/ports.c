@@ -229,8 +229,8 @@ static void only_sockets_without_flows_are_closed(void **state)
 	make(FIRST, FIRST + 99);
 	for (int i = 0; i < 3; i++)
 		all[i] = draw(53);
-	lb_udp_ports_leave(&all[0], &flows[0].side[1].key, false);
-	lb_udp_ports_leave(&all[2], &flows[2].side[1].key, false);
+	lb_udp_ports_release(&all[0], &flows[0].side[1].key, false);
+	lb_udp_ports_release(&all[2], &flows[2].side[1].key, false);
 	run_for(300);
 	assert_int_equal(fds.ports, 1);
 	assert_int_equal(lb_udp_ports_list(ports, 0, listed), 1);
@@ -245,7 +245,7 @@ static void listed_sockets_stay_open_and_new_ones_come_last(void **state)
 	make(FIRST, FIRST + 99);
 	port = draw(53);
 	assert_int_equal(lb_udp_ports_list(ports, 0, listed), 1);
-	lb_udp_ports_leave(&port, &flows[0].side[1].key, false);
+	lb_udp_ports_release(&port, &flows[0].side[1].key, false);
 	run_for(300);
 	port = draw(53);
 	assert_int_equal(lb_udp_ports_list(ports, 1, listed), 1);
@@ -292,7 +292,7 @@ static void leave(uint32_t flow)
 	struct lb_udp_port *port = lb_udp_ports_find(ports, ntohs(key->own_port));
 
 	lb_udp_table_unlink(&table, 1, flow);
-	lb_udp_ports_leave(&port, key, false);
+	lb_udp_ports_release(&port, key, false);
 	lb_udp_clear(&flows[flow]);
 }
 
@@ -386,7 +386,7 @@ static void busy_backends_and_clients_leave_the_history_of_a_backend_alone(void 
 		struct lb_udp_key key = {.own = {i}, .peer_port = htons(53)};
 		struct lb_udp_port *port = lb_udp_ports_draw(ports, &key, LB_UDP_NO_ENTRY);
 
-		lb_udp_ports_leave(&port, &key, true);
+		lb_udp_ports_release(&port, &key, true);
 		draw_and_leave((uint16_t)(100 + i % 200));
 	}
 	come_and_go(seen);

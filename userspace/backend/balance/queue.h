@@ -4,9 +4,9 @@
  * each client's own connections are served in the order in which they came. So a client that opens
  * hundreds of connections delays the others by one connection in each round, not by hundreds.
  *
- *   OUT --lb_select_wait()--> QUEUED --a backend is free---> GRANTED --lb_select_leave()--> OUT
+ *   OUT --lb_select_wait()--> QUEUED --a backend is free---> GRANTED --lb_select_dequeue()--> OUT
  *                               |                                                            ^
- *                               +----------------- lb_select_leave(): gives up --------------+
+ *                               +----------------- lb_select_dequeue(): gives up --------------+
  *
  * The cost of an operation does not depend on the number of waiters.
  *

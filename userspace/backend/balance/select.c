@@ -646,7 +646,7 @@ void lb_select_forget_tried(struct lb_select *sel, struct lb_waiter *w)
 	select_unlock(sel);
 }
 
-struct lb_backend *lb_select_leave(struct lb_select *sel, struct lb_waiter *w)
+struct lb_backend *lb_select_dequeue(struct lb_select *sel, struct lb_waiter *w)
 {
 	struct lb_backend *b = NULL;
 

@@ -265,7 +265,7 @@ void lb_select_forget_tried(struct lb_select *sel, struct lb_waiter *w);
  * Takes <w> out of the queue. Returns the backend that it was granted, possibly at the last moment,
  * or NULL. Worker's thread only.
  */
-struct lb_backend *lb_select_leave(struct lb_select *sel, struct lb_waiter *w);
+struct lb_backend *lb_select_dequeue(struct lb_select *sel, struct lb_waiter *w);
 /* Number of connections in the queue. Any thread. */
 uint32_t lb_select_waiting(struct lb_select *sel);
 

@@ -83,10 +83,10 @@ enum lb_verdict lb_answer_expire(struct lb_answer *a)
 	return lb_answer_bad(a, "no answer in %llu ms", (unsigned long long)a->config->timeout_ms);
 }
 
-void lb_answer_leave(struct lb_answer *a)
+void lb_answer_goodbye(struct lb_answer *a)
 {
-	if (lb_check_ops_of(a->config)->leave)
-		lb_check_ops_of(a->config)->leave(a);
+	if (lb_check_ops_of(a->config)->goodbye)
+		lb_check_ops_of(a->config)->goodbye(a);
 }
 
 /* Writes what the backend has sent as lb.yaml would have it: with escapes, in double quotes. */

@@ -86,7 +86,7 @@ struct lb_check_ops {
 	 */
 	enum lb_verdict (*end)(struct lb_answer *a, bool closed);
 	/* Says the protocol's goodbye, unless it has been said. May be NULL. */
-	void (*leave)(struct lb_answer *a);
+	void (*goodbye)(struct lb_answer *a);
 	const char *alpn;       /* what a check over TLS offers; NULL: nothing */
 	bool server_closes;     /* after a good answer, the check lets the backend close first */
 	bool needs_whole_login; /* see login_rest.h */
@@ -114,7 +114,7 @@ enum lb_verdict lb_answer_end(struct lb_answer *a);
 /* The same when `timeout_ms` is over, and the request has been sent. */
 enum lb_verdict lb_answer_expire(struct lb_answer *a);
 /* The conversation is given up: appends the protocol's goodbye to the reply, if it has one. */
-void lb_answer_leave(struct lb_answer *a);
+void lb_answer_goodbye(struct lb_answer *a);
 /*
  * Writes <cause> for people: with the step that has failed, and with the beginning of a strange
  * answer, from which secrets are removed. Returns <buf>.

@@ -84,7 +84,7 @@ static ssize_t hang_up_read(struct hang_up *h, char buf[READ_BYTES])
 	}
 	if (error == SSL_ERROR_ZERO_RETURN)
 		(void)hang_up_shut(h);
-	lb_tls_context_leave(LB_TAKE_PTR(h->c.ssl));
+	lb_tls_context_release_ssl(LB_TAKE_PTR(h->c.ssl));
 	return recv(h->c.fd, buf, READ_BYTES, 0);
 }
 
@@ -151,7 +151,7 @@ static void hang_up_close(struct hang_up *h)
 	(void)hang_up_shut(h);
 	lb_timer_stop(loop, &h->timer);
 	lb_watch_remove(loop, &h->watch);
-	lb_tls_context_leave(h->c.ssl);
+	lb_tls_context_release_ssl(h->c.ssl);
 	lb_backend_tls_free(&h->c.tls);
 	lb_login_rest_free(&h->c.login);
 	close(h->c.fd);
@@ -192,7 +192,7 @@ void lb_hang_up(struct lb_hang_ups *set, const struct lb_check_connection *c)
 
 	if (!h) {
 		lb_login_rest_free(&(struct lb_login_rest *){c->login});
-		lb_tls_context_leave(c->ssl);
+		lb_tls_context_release_ssl(c->ssl);
 		close(c->fd);
 		return;
 	}

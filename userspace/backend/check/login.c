@@ -38,7 +38,7 @@ static enum lb_verdict login_take_byte(struct lb_answer *a, const struct lb_logi
 	return p->judge(a, a->message + head, kept - head);
 }
 
-void lb_login_leave(struct lb_answer *a, const struct lb_login_protocol *p)
+void lb_login_goodbye(struct lb_answer *a, const struct lb_login_protocol *p)
 {
 	if (a->login.stage <= LB_LOGIN_LOGIN || a->login.left)
 		return;
@@ -55,7 +55,7 @@ enum lb_verdict lb_login_feed(struct lb_answer *a, const struct lb_login_protoco
 		verdict = login_take_byte(a, p, bytes[i]);
 	if (verdict == LB_VERDICT_MORE)
 		return verdict;
-	lb_login_leave(a, p);
+	lb_login_goodbye(a, p);
 	return *a->tls_fault ? lb_answer_bad(a, "TLS: %s", a->tls_fault) : verdict;
 }
 

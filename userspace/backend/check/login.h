@@ -42,7 +42,7 @@ struct lb_login_protocol {
 enum lb_verdict lb_login_feed(struct lb_answer *a, const struct lb_login_protocol *p,
 			      const char *bytes, size_t n);
 /* Says goodbye, once. Within a login there is none to say. */
-void lb_login_leave(struct lb_answer *a, const struct lb_login_protocol *p);
+void lb_login_goodbye(struct lb_answer *a, const struct lb_login_protocol *p);
 /* The login or a query has succeeded. Sends the next query, or returns the verdict. */
 enum lb_verdict lb_login_go_on(struct lb_answer *a, const struct lb_login_protocol *p);
 /* The server goes no further with this check, for the reason <format>. Returns the verdict. */

@@ -270,13 +270,13 @@ static enum lb_verdict mysql_feed(struct lb_answer *a, const char *bytes, size_t
 	return lb_login_feed(a, &mysql_protocol, bytes, n);
 }
 
-static void mysql_leave(struct lb_answer *a)
+static void mysql_on_goodbye(struct lb_answer *a)
 {
-	lb_login_leave(a, &mysql_protocol);
+	lb_login_goodbye(a, &mysql_protocol);
 }
 
 const struct lb_check_ops lb_check_mysql = {
 	.feed = mysql_feed,
-	.leave = mysql_leave,
+	.goodbye = mysql_on_goodbye,
 	.needs_whole_login = true,
 };

@@ -197,13 +197,13 @@ static enum lb_verdict pgsql_feed(struct lb_answer *a, const char *bytes, size_t
 	return lb_login_feed(a, &pgsql_protocol, bytes, n);
 }
 
-static void pgsql_leave(struct lb_answer *a)
+static void pgsql_on_goodbye(struct lb_answer *a)
 {
-	lb_login_leave(a, &pgsql_protocol);
+	lb_login_goodbye(a, &pgsql_protocol);
 }
 
 const struct lb_check_ops lb_check_pgsql = {
 	.feed = pgsql_feed,
-	.leave = pgsql_leave,
+	.goodbye = pgsql_on_goodbye,
 	.alpn = "postgresql", /* the server accepts TLS from the first byte on only with it */
 };

@@ -89,7 +89,7 @@ static void probe_hang_up(struct lb_probe *p)
 		return;
 	}
 	if (given_up) {
-		lb_answer_leave(&p->answer);
+		lb_answer_goodbye(&p->answer);
 		probe_reply(p);
 	}
 	lb_answer_fini(&p->answer);
@@ -102,7 +102,7 @@ static void probe_hang_up(struct lb_probe *p)
 		probe_open_tls(p);
 	c.ssl = LB_TAKE_PTR(p->ssl);
 	if (!c.login && (!p->shaken || p->broken))
-		lb_tls_context_leave(LB_TAKE_PTR(c.ssl));
+		lb_tls_context_release_ssl(LB_TAKE_PTR(c.ssl));
 	lb_watch_remove(p->loop, &p->watch);
 	lb_hang_up(p->hang_ups, &c);
 }

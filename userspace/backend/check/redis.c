@@ -73,7 +73,7 @@ static void redis_begin(struct lb_answer *a)
 		redis_ask(a, REDIS_AUTH, password, NULL);
 }
 
-static void redis_leave(struct lb_answer *a)
+static void redis_on_goodbye(struct lb_answer *a)
 {
 	if (a->stage != REDIS_QUIT)
 		redis_ask(a, REDIS_QUIT, NULL, NULL);
@@ -249,13 +249,13 @@ static enum lb_verdict redis_feed(struct lb_answer *a, const char *bytes, size_t
 	for (size_t i = 0; i < n && verdict == LB_VERDICT_MORE; i++)
 		verdict = redis_feed_byte(a, bytes[i]);
 	if (verdict != LB_VERDICT_MORE)
-		redis_leave(a);
+		redis_on_goodbye(a);
 	return verdict;
 }
 
 const struct lb_check_ops lb_check_redis = {
 	.begin = redis_begin,
 	.feed = redis_feed,
-	.leave = redis_leave,
+	.goodbye = redis_on_goodbye,
 	.server_closes = true, /* after QUIT */
 };

@@ -94,7 +94,7 @@ static void tcp_begin(struct lb_answer *a)
 }
 
 /* A last step that only sends is the goodbye. */
-static void tcp_leave(struct lb_answer *a)
+static void tcp_on_goodbye(struct lb_answer *a)
 {
 	uint32_t last = tcp_count(a->config) - 1;
 
@@ -194,7 +194,7 @@ static enum lb_verdict tcp_feed(struct lb_answer *a, const char *bytes, size_t n
 	if (verdict == LB_VERDICT_MORE && a->stage == stage && a->bytes > LB_SEARCH_MAX)
 		verdict = lb_answer_strange(a, LB_SEARCH_TOO_LONG);
 	if (verdict == LB_VERDICT_BAD)
-		tcp_leave(a);
+		tcp_on_goodbye(a);
 	return verdict;
 }
 
@@ -217,5 +217,5 @@ const struct lb_check_ops lb_check_tcp = {
 	.begin = tcp_begin,
 	.feed = tcp_feed,
 	.end = tcp_end,
-	.leave = tcp_leave,
+	.goodbye = tcp_on_goodbye,
 };

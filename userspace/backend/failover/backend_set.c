@@ -216,7 +216,7 @@ static int backend_set_watch(const struct lb_backend_set *r, const struct held *
 			continue;
 		lb_health_unwatch(old->at[i]);
 		lb_absent_review(old->at[i]);
-		lb_drain_leave(r->env->drains, old->at[i]);
+		lb_drain_note_removed(r->env->drains, old->at[i]);
 	}
 	for (uint32_t i = 0; i < fresh->count; i++) {
 		int one = lb_health_watch(r->env->health, r->rule, fresh->at[i]);
@@ -656,7 +656,7 @@ void lb_backend_set_empty(struct lb_backend_set_env *env, const struct lb_rule *
 		return;
 	if (!lb_select_change(rule->select, NULL, 0, rule->config->balance))
 		for (uint32_t i = 0; i < old.count; i++)
-			lb_drain_leave(env->drains, old.at[i]);
+			lb_drain_note_removed(env->drains, old.at[i]);
 	lb_pool_snapshot_free(&old.at, old.count);
 }
 

@@ -496,7 +496,7 @@ int lb_drain_begin(struct lb_drains *d, const struct lb_rule *rule, struct lb_ba
 	if (err)
 		return err;
 	if (d->started && !ms && lb_backend_active(b))
-		held = lb_standby_hold_for_leave(rule, b);
+		held = lb_standby_hold_for_outage(rule, b);
 	lb_select_mark_only(rule->select, b, LB_BACKEND_DRAINS, true);
 	lb_rebalance_now(rule);
 	/* Count the flows after the mark: from here on there are no new ones. */
@@ -549,7 +549,7 @@ int lb_drain_follow(struct lb_drains *d, const struct lb_rule *rule, struct lb_b
 			      !lb_backend_active(b));
 }
 
-void lb_drain_leave(struct lb_drains *d, struct lb_backend *b)
+void lb_drain_note_removed(struct lb_drains *d, struct lb_backend *b)
 {
 	struct lb_drain *drain = drain_of(b);
 

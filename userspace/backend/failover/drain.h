@@ -63,7 +63,7 @@ bool lb_drain_end(struct lb_drains *d, const struct lb_rule *rule, struct lb_bac
  */
 int lb_drain_follow(struct lb_drains *d, const struct lb_rule *rule, struct lb_backend *b);
 /* Notes that <b> has left the pool. The drain goes on while <b> has flows. */
-void lb_drain_leave(struct lb_drains *d, struct lb_backend *b);
+void lb_drain_note_removed(struct lb_drains *d, struct lb_backend *b);
 
 /* Keeps the drain of <b>, which has left the pool, for flows of the previous daemon. */
 void lb_drain_await(struct lb_backend *b);

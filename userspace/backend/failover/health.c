@@ -296,7 +296,7 @@ struct lb_select *lb_health_hold_for_cut(const struct watched *w)
 {
 	if (w->rule->config->on_down != LB_ON_DOWN_RESET)
 		return NULL;
-	return lb_standby_hold_for_leave(w->rule, w->backend);
+	return lb_standby_hold_for_outage(w->rule, w->backend);
 }
 
 void lb_health_cut_down(const struct lb_health_opts *opts, const struct lb_rule *rule,

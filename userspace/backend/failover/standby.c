@@ -7,7 +7,7 @@
 #include "base/plural.h"
 #include "tcp/session/env.h"
 
-struct lb_select *lb_standby_hold_for_leave(const struct lb_rule *rule, const struct lb_backend *b)
+struct lb_select *lb_standby_hold_for_outage(const struct lb_rule *rule, const struct lb_backend *b)
 {
 	if (!lb_sticky_joins_all(&rule->config->sticky) && !lb_select_is_decisive(rule->select, b))
 		return NULL;

@@ -16,7 +16,8 @@
  * the result to lb_select_resume() after the reset. NULL: no client moves, and nothing is held.
  */
 /* <b> goes out of service, and loses its connections. */
-struct lb_select *lb_standby_hold_for_leave(const struct lb_rule *rule, const struct lb_backend *b);
+struct lb_select *lb_standby_hold_for_outage(const struct lb_rule *rule,
+					     const struct lb_backend *b);
 /* <b> comes into service. */
 struct lb_select *lb_standby_hold_for_return(const struct lb_rule *rule,
 					     const struct lb_backend *b);

@@ -403,7 +403,7 @@ void lb_ports_take(struct lb_ports *p, uint16_t port)
 		__atomic_fetch_add(&p->taken_count, 1, __ATOMIC_RELAXED);
 }
 
-void lb_ports_leave(struct lb_ports *p, uint16_t port)
+void lb_ports_release(struct lb_ports *p, uint16_t port)
 {
 	uint32_t i = ports_index_of(p, port);
 	uint64_t bit = 1ull << i % WORD_BITS;

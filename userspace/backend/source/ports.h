@@ -80,7 +80,7 @@ uint16_t lb_ports_after(const struct lb_ports *p, uint16_t port, uint32_t step);
 uint16_t lb_ports_next_shared(const struct lb_ports *p, uint16_t port);
 /* A graft begins or stops to use <port>. Ports outside of the range are ignored. */
 void lb_ports_take(struct lb_ports *p, uint16_t port);
-void lb_ports_leave(struct lb_ports *p, uint16_t port);
+void lb_ports_release(struct lb_ports *p, uint16_t port);
 /* Whether <port> is in the range, not excluded, and not used by a graft. */
 bool lb_ports_may_graft(const struct lb_ports *p, uint16_t port);
 

@@ -550,7 +550,7 @@ void lb_copies_serve(struct lb_copies *c)
 	copies_request(c, REQUEST_SERVE);
 }
 
-void lb_copies_leave(struct lb_copies *c)
+void lb_copies_hand_over(struct lb_copies *c)
 {
 	if (!c)
 		return;
@@ -574,7 +574,7 @@ void lb_copies_finish(struct lb_copies *c)
 		(void)lb_completion_wait_ms(&c->finished, 1, FINISH_MS);
 	}
 	/* The cluster's loop is about to be freed. */
-	lb_copies_leave(c);
+	lb_copies_hand_over(c);
 }
 
 void lb_copies_close(struct lb_copies **pc)

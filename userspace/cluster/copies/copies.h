@@ -97,7 +97,7 @@ void lb_copies_serve(struct lb_copies *c);
 /* Applies `cluster.addresses`, `cluster.heir` and the sources. Returns 0 or -ENOMEM. */
 int lb_copies_configure(struct lb_copies *c, const struct lb_config *config);
 /* Another daemon has taken over, and the cluster's thread has ended. */
-void lb_copies_leave(struct lb_copies *c);
+void lb_copies_hand_over(struct lb_copies *c);
 /* Gives the workers no more work, because they are about to end. */
 void lb_copies_halt(struct lb_copies *c);
 /*

@@ -50,7 +50,7 @@ static bool release_is_kept(const struct lb_addr *addr, void *arg)
 
 static void release_worker_listeners(struct lb_worker *w, uint32_t index, void *arg)
 {
-	lb_worker_leave_listeners(w, release_is_kept, arg);
+	lb_worker_hand_over_listeners(w, release_is_kept, arg);
 }
 
 void lb_release_listeners(struct lb_service *s, const struct lb_addr *keeps, size_t keeps_count)

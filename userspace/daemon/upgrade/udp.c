@@ -97,13 +97,13 @@ static void takeover_udp_hand_over_worker(struct lb_worker *w, uint32_t index, v
 		lb_udp_stop(u);
 		lb_udp_pause(u);
 	}
-	lb_udp_leave(u);
+	lb_udp_hand_over(u);
 }
 
 void lb_takeover_udp_hand_over(struct lb_service *s, bool taken)
 {
 	if (s->udp_store)
-		lb_udp_store_leave(s->udp_store, taken);
+		lb_udp_store_release(s->udp_store, taken);
 	takeover_udp_do(s, takeover_udp_hand_over_worker, &taken);
 }
 

@@ -62,7 +62,7 @@ const struct lb_object *lb_admit_object(const struct lb_admit *a);
  * attached its own. lb_admit_close() then leaves the interfaces alone. Do not call
  * lb_admit_follow() afterwards. NULL is fine.
  */
-void lb_admit_leave_links(struct lb_admit *a);
+void lb_admit_hand_over(struct lb_admit *a);
 /*
  * Attaches our program to TC again, when the daemon that was to take over has failed. Only for the
  * thread that calls lb_admit_follow().

@@ -286,7 +286,7 @@ static void admit_leave_hook(const struct lb_admit *a)
 		(void)lb_xdp_hook_set(a->hook, LB_XDP_ADMISSION, -1);
 }
 
-void lb_admit_leave_links(struct lb_admit *a)
+void lb_admit_hand_over(struct lb_admit *a)
 {
 	if (!a)
 		return;

@@ -329,7 +329,7 @@ int lb_graft_table_name_fd(const struct lb_graft_table *t)
 	return t->name_fd;
 }
 
-void lb_graft_table_leave(struct lb_graft_table *t)
+void lb_graft_table_hand_over(struct lb_graft_table *t)
 {
 	t->attacher.reader.subjects = 0;
 	lb_graft_pin_close(&t->pin);
@@ -351,7 +351,7 @@ void lb_graft_table_close(struct lb_graft_table *t, bool keep)
 		lb_graft_pin_remove(&t->pin);
 	lb_host_close(&t->host);
 	lb_attacher_close(&t->attacher, keep);
-	lb_graft_table_leave(t);
+	lb_graft_table_hand_over(t);
 	lb_cleanup_close(&t->use_fd);
 	lb_records_close(&t->records);
 	lb_graft_load_close(&t->load);

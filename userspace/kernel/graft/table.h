@@ -83,7 +83,7 @@ int lb_graft_table_name_fd(const struct lb_graft_table *t);
  * Closes the descriptors of the pins and the socket, after the next daemon has taken them over. The
  * pins stay.
  */
-void lb_graft_table_leave(struct lb_graft_table *t);
+void lb_graft_table_hand_over(struct lb_graft_table *t);
 /*
  * Takes the grafts back when the daemon that was to take over has failed: the pin and the filters
  * lead to our program again. 0 or -errno. Only the main thread calls this, while no thread is in

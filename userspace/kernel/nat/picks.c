@@ -42,7 +42,7 @@ int lb_nat_ranges_take(struct lb_nat_ranges *p, uint32_t count, uint32_t room, u
 	return 0;
 }
 
-void lb_nat_ranges_leave(struct lb_nat_ranges *p, uint32_t at, uint64_t free_ms)
+void lb_nat_ranges_release(struct lb_nat_ranges *p, uint32_t at, uint64_t free_ms)
 {
 	for (size_t i = 0; i < p->count; i++)
 		if (p->all[i].at == at && !p->all[i].free_ms)

@@ -27,7 +27,7 @@ struct lb_nat_ranges {
 int lb_nat_ranges_take(struct lb_nat_ranges *p, uint32_t count, uint32_t room, uint64_t now_ms,
 		       uint32_t *at);
 /* The range that begins at <at> is free from <free_ms> on. Does nothing if there is none. */
-void lb_nat_ranges_leave(struct lb_nat_ranges *p, uint32_t at, uint64_t free_ms);
+void lb_nat_ranges_release(struct lb_nat_ranges *p, uint32_t at, uint64_t free_ms);
 void lb_nat_ranges_fini(struct lb_nat_ranges *p);
 
 #endif

@@ -103,7 +103,7 @@ static int tables_find_range(struct lb_nat *n, uint32_t count, uint32_t *at)
 		return r;
 	r = lb_chunks_grow(&n->picks, "lb_pick_chunk", (*at + count - 1) / LB_NAT_PICKS_EACH + 1);
 	if (r)
-		lb_nat_ranges_leave(&n->ranges, *at, now_ms);
+		lb_nat_ranges_release(&n->ranges, *at, now_ms);
 	return r;
 }
 
@@ -126,7 +126,7 @@ int lb_nat_set_picks(struct lb_nat *nat, uint32_t rule, const uint32_t *picks, u
 		__atomic_store_n(&all[fresh.picks_at + i], (uint16_t)picks[i], __ATOMIC_RELAXED);
 	__atomic_store_n(&r->picks, fresh.picks, __ATOMIC_SEQ_CST);
 	if (moves && old.picks_count)
-		lb_nat_ranges_leave(&nat->ranges, old.picks_at, lb_clock_ms() + REST_MS);
+		lb_nat_ranges_release(&nat->ranges, old.picks_at, lb_clock_ms() + REST_MS);
 	return 0;
 }
 

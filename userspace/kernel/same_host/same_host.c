@@ -252,13 +252,13 @@ const char *lb_same_host_hides(const struct lb_same_host *h)
 	return *h->hides ? h->hides : NULL;
 }
 
-void lb_same_host_leave(struct lb_same_host *h)
+void lb_same_host_hand_over(struct lb_same_host *h)
 {
 	if (!h)
 		return;
 	bpf_link__destroy(h->link);
 	h->link = NULL;
-	lb_pin_leave(&h->pin);
+	lb_pin_hand_over(&h->pin);
 }
 
 int lb_same_host_take(struct lb_same_host *h, const char *instance)

@@ -55,11 +55,11 @@ const char *lb_same_host_hides(const struct lb_same_host *h);
 void lb_same_host_close(struct lb_same_host *h);
 
 /*
- * lb_same_host_leave() leaves new connections and the pins to another daemon of this instance,
+ * lb_same_host_hand_over() leaves new connections and the pins to another daemon of this instance,
  * which has programs and pins of its own. Connections that are watched already stay watched.
  * lb_same_host_take() is the way back: 0 or -errno. NULL is fine for both.
  */
-void lb_same_host_leave(struct lb_same_host *h);
+void lb_same_host_hand_over(struct lb_same_host *h);
 int lb_same_host_take(struct lb_same_host *h, const char *instance);
 
 /*

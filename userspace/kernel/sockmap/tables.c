@@ -287,10 +287,10 @@ void lb_sockmap_tables_close(struct lb_sockmap_tables *k)
 	free(k);
 }
 
-void lb_sockmap_tables_leave_pins(struct lb_sockmap_tables *k)
+void lb_sockmap_tables_hand_over_pins(struct lb_sockmap_tables *k)
 {
 	if (k)
-		lb_pin_leave(&k->pin);
+		lb_pin_hand_over(&k->pin);
 }
 
 void lb_sockmap_tables_take_pins(struct lb_sockmap_tables *k, const char *instance)

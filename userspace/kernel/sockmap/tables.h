@@ -56,12 +56,12 @@ int lb_sockmap_tables_open(struct lb_sockmap_tables **ret,
 void lb_sockmap_tables_close(struct lb_sockmap_tables *k);
 
 /*
- * lb_sockmap_tables_leave_pins() leaves the pins to another daemon of this instance, which has
+ * lb_sockmap_tables_hand_over_pins() leaves the pins to another daemon of this instance, which has
  * taken over and pins its own objects under the same names. Our programs and tables stay loaded for
  * the flows in them. lb_sockmap_tables_take_pins() is the way back: it replaces the pins of the
  * other daemon with ours. NULL is fine for both.
  */
-void lb_sockmap_tables_leave_pins(struct lb_sockmap_tables *k);
+void lb_sockmap_tables_hand_over_pins(struct lb_sockmap_tables *k);
 void lb_sockmap_tables_take_pins(struct lb_sockmap_tables *k, const char *instance);
 
 /*
@@ -105,7 +105,7 @@ int lb_sockmap_tables_insert(struct lb_sockmap_tables *k, uint32_t index, int fd
 /*
  * Removes the open socket of leg <index> from the sockmap. Bytes that are queued for the socket
  * there are lost, and the connection can hang. So callers first make sure that none are queued
- * (tcp/sockets/sockmap/leave.c).
+ * (tcp/sockets/sockmap/exit.c).
  */
 void lb_sockmap_tables_remove(struct lb_sockmap_tables *k, uint32_t index);
 /*

@@ -287,7 +287,7 @@ int lb_bandwidth_limit_enter(struct lb_bandwidth_limit *l, struct lb_bandwidth_s
 	return 0;
 }
 
-void lb_bandwidth_limit_leave(struct lb_bandwidth_share *share, uint64_t now)
+void lb_bandwidth_limit_release(struct lb_bandwidth_share *share, uint64_t now)
 {
 	struct lb_bandwidth_limit *l = share->limit;
 

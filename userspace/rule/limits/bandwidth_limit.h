@@ -57,7 +57,7 @@ int lb_bandwidth_limit_enter(struct lb_bandwidth_limit *l, struct lb_bandwidth_s
 			     const struct lb_addr *client, const struct lb_addr *backend,
 			     uint64_t now);
 /* The flow has ended, and no thread charges its buckets any more. */
-void lb_bandwidth_limit_leave(struct lb_bandwidth_share *share, uint64_t now);
+void lb_bandwidth_limit_release(struct lb_bandwidth_share *share, uint64_t now);
 
 /*
  * Changes the rates, also for open flows. Waiting flows must ask again afterwards: see

@@ -205,7 +205,7 @@ int lb_rule_limit_wait(struct lb_rule_limit *l, struct lb_waiter *w, uint32_t ma
 	return err;
 }
 
-bool lb_rule_limit_leave(struct lb_rule_limit *l, struct lb_waiter *w)
+bool lb_rule_limit_dequeue(struct lb_rule_limit *l, struct lb_waiter *w)
 {
 	bool granted;
 
@@ -335,7 +335,7 @@ void lb_rule_limit_free(struct lb_rule_limit **pl)
 		return;
 	lb_rule_limit_share(l, NULL, NULL);
 	pthread_mutex_lock(&rule_limit_lock);
-	lb_shared_limits_leave(l);
+	lb_shared_limits_release(l);
 	pthread_mutex_unlock(&rule_limit_lock);
 	lb_select_queue_fini(&l->queue);
 	free(l);

@@ -56,7 +56,7 @@ int lb_rule_limit_wait(struct lb_rule_limit *l, struct lb_waiter *w, uint32_t ma
  * Takes <w> out of the queue. Returns whether it has got a slot, possibly at the last moment.
  * Worker's thread only.
  */
-bool lb_rule_limit_leave(struct lb_rule_limit *l, struct lb_waiter *w);
+bool lb_rule_limit_dequeue(struct lb_rule_limit *l, struct lb_waiter *w);
 /* Number of clients in the queue; 0 if <l> is NULL. */
 uint32_t lb_rule_limit_waiting(const struct lb_rule_limit *l);
 

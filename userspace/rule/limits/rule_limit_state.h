@@ -59,7 +59,7 @@ bool lb_rule_limit_serve_one(struct lb_rule_limit *l);
 
 /* Makes <l> a member of exactly the shared limits that <config> names. Returns 0 or -ENOMEM. */
 int lb_shared_limits_join(struct lb_rule_limit *l, const struct lb_rule_config *config);
-void lb_shared_limits_leave(struct lb_rule_limit *l);
+void lb_shared_limits_release(struct lb_rule_limit *l);
 /* Raises the allowance of <l>. False: no slot is free for it. */
 bool lb_shared_limits_grow(struct lb_rule_limit *l);
 /* Number of slots that the rules leave unused in the fullest shared limit of <l>. */

@@ -195,7 +195,7 @@ static struct lb_shared_limit *shared_named(const char *name)
 	return s;
 }
 
-void lb_shared_limits_leave(struct lb_rule_limit *l)
+void lb_shared_limits_release(struct lb_rule_limit *l)
 {
 	shared_set_starves(l, false);
 	while (l->members_count) {
@@ -252,7 +252,7 @@ int lb_shared_limits_join(struct lb_rule_limit *l, const struct lb_rule_config *
 	bool same = shared_are_same(l, config);
 
 	if (!same) {
-		lb_shared_limits_leave(l);
+		lb_shared_limits_release(l);
 		l->allowance = 0;
 	}
 	for (size_t i = 0; i < config->shared_limits_count; i++) {

@@ -517,7 +517,7 @@ static void admission_part_halt(struct lb_service *s)
 static void admission_part_hand_over(struct lb_service *s)
 {
 	admission_part_halt(s);
-	lb_admit_leave_links(lb_service_admit(s));
+	lb_admit_hand_over(lb_service_admit(s));
 }
 
 static void admission_part_close(struct lb_service *s)

@@ -83,7 +83,7 @@ static void copies_part_reloaded(struct lb_service *s)
 static void copies_part_hand_over(struct lb_service *s)
 {
 	if (lb_service_successor(s))
-		lb_copies_leave(s->copies);
+		lb_copies_hand_over(s->copies);
 	else
 		lb_copies_halt(s->copies);
 }

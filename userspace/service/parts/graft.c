@@ -176,7 +176,7 @@ static void graft_part_hand_over(struct lb_service *s)
 	lb_thread_pause(&s->host);
 	/* The reader keeps its sockets, because any thread may still ask for neighbours. */
 	lb_graft_table_host(s->graft_table)->reader.subjects = 0;
-	lb_graft_table_leave(s->graft_table);
+	lb_graft_table_hand_over(s->graft_table);
 	lb_thread_resume(&s->host);
 }
 

@@ -282,7 +282,7 @@ bool lb_same_host_settle(struct lb_service *s)
 
 static void same_host_part_release(struct lb_service *s)
 {
-	lb_same_host_leave(s->same_host);
+	lb_same_host_hand_over(s->same_host);
 }
 
 static void same_host_part_reclaim(struct lb_service *s)

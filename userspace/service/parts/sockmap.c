@@ -32,7 +32,7 @@ static int sockmap_part_open(struct lb_service *s, struct lb_opening *o)
 
 static void sockmap_part_release(struct lb_service *s)
 {
-	lb_sockmap_tables_leave_pins(s->sockmap);
+	lb_sockmap_tables_hand_over_pins(s->sockmap);
 }
 
 static void sockmap_part_reclaim(struct lb_service *s)

@@ -44,7 +44,7 @@ static void xdp_part_reloaded(struct lb_service *s)
 
 static void xdp_part_hand_over(struct lb_service *s)
 {
-	lb_xdp_leave(s->xdp);
+	lb_xdp_hand_over(s->xdp);
 }
 
 static void xdp_part_halt(struct lb_service *s)

@@ -192,9 +192,10 @@ static uint64_t nat_look_ms(const struct lb_nat_shard *s)
 	if (s->timeouts.count)
 		return NAT_BUSY_MS;
 	if (!nat_is_recent(s, &s->flows->record_ns, NAT_SECOND_NS))
-		return lb_rota_has_turn(&s->seat) && nat_has_short_timeout(s->flows) ? NAT_BUSY_MS
-										     : NAT_IDLE_MS;
-	if (nat_is_first(s) || lb_rota_has_turn(&s->seat))
+		return lb_rotation_has_turn(&s->seat) && nat_has_short_timeout(s->flows)
+			       ? NAT_BUSY_MS
+			       : NAT_IDLE_MS;
+	if (nat_is_first(s) || lb_rotation_has_turn(&s->seat))
 		return NAT_BUSY_MS;
 	/* The others only sweep, and each has that much less to sweep. */
 	return MIN(NAT_BUSY_MS * s->shard.count, NAT_IDLE_MS);

@@ -38,7 +38,7 @@ struct lb_nat_shard {
 	uint32_t prompts; /* since <second_ns> */
 	/* ring.c */
 	bool reads; /* between lb_nat_ring_start() and lb_nat_ring_stop() */
-	struct lb_rota_seat seat;
+	struct lb_rotation_seat seat;
 	struct lb_timer poll;
 	struct lb_task rest; /* reads what a slice has left in the ring */
 	uint32_t work;       /* records, notices and claims since <work_ns> */
@@ -55,7 +55,7 @@ struct lb_nat_flows {
 	struct lb_grafts *grafts;
 	pthread_mutex_t lock; /* for reading the ring, and for <running> */
 	uint32_t running;     /* shards that have started */
-	struct lb_rota rota;
+	struct lb_rotation rotation;
 	/* These members are atomic. */
 	uint64_t record_ns; /* when a flow last ended */
 	uint64_t busy_ns;   /* when there was last a flow, or the end of one */

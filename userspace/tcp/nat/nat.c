@@ -413,7 +413,7 @@ void lb_nat_service_release(struct lb_nat_service *n)
 	if (!n)
 		return;
 	lb_nat_service_close_path(n);
-	lb_nat_rules_leave(n->rules);
+	lb_nat_rules_release(n->rules);
 }
 
 int lb_nat_service_new(struct lb_nat_service **ret, struct lb_nat_env *env)

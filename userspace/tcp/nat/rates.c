@@ -113,7 +113,7 @@ void lb_nat_rate_enter(struct lb_nat *nat, uint32_t rule, struct lb_rate_limit *
 	__atomic_fetch_or(&r->flags, LB_NAT_RULE_RATES, __ATOMIC_SEQ_CST);
 }
 
-void lb_nat_rate_leave(struct lb_nat *nat, uint32_t rule)
+void lb_nat_rate_release(struct lb_nat *nat, uint32_t rule)
 {
 	__atomic_fetch_and(&lb_nat_rule(nat, rule)->flags, (uint8_t)~LB_NAT_RULE_RATES,
 			   __ATOMIC_SEQ_CST);

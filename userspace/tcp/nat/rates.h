@@ -21,7 +21,7 @@
 void lb_nat_rate_enter(struct lb_nat *nat, uint32_t rule, struct lb_rate_limit *limit,
 		       uint32_t ipv6_prefix, uint64_t now_ns);
 /* The rule's connections need no tokens in the kernel any more. */
-void lb_nat_rate_leave(struct lb_nat *nat, uint32_t rule);
+void lb_nat_rate_release(struct lb_nat *nat, uint32_t rule);
 
 struct lb_nat_rate_target {
 	uint32_t rule;

@@ -3,9 +3,9 @@
  * Reads lb_nat_ring: logs and counts the flows that have ended, and does what the program asks for.
  *
  * A record needs nothing of its flow's entry, so any worker can handle it. The workers take turns
- * (loop/rota.h). Each copies a slice out of the ring, passes the turn on if it has had its share,
- * and then handles the slice in the same event-loop iteration. So a record is either in the ring or
- * counted by the time its worker answers another question.
+ * (loop/rotation.h). Each copies a slice out of the ring, passes the turn on if it has had its
+ * share, and then handles the slice in the same event-loop iteration. So a record is either in the
+ * ring or counted by the time its worker answers another question.
  */
 #include <string.h>
 
@@ -164,7 +164,8 @@ static bool ring_take_slice(struct lb_nat_shard *s)
 /* Passes the turn on if this worker has had its share. True: the next one reads on. */
 static bool ring_pass(struct lb_nat_shard *s)
 {
-	if (s->work < TURN_WORK || !lb_rota_pass(&s->seat, (s->shard.index + 1) % s->shard.count))
+	if (s->work < TURN_WORK ||
+	    !lb_rotation_pass(&s->seat, (s->shard.index + 1) % s->shard.count))
 		return false;
 	s->work = 0;
 	lb_timer_stop(s->account->loop, &s->poll);
@@ -227,13 +228,13 @@ static bool ring_has_to_poll(struct lb_nat_flows *f)
 	return polls || polled;
 }
 
-static void ring_on_turn(struct lb_rota_seat *seat)
+static void ring_on_turn(struct lb_rotation_seat *seat)
 {
 	struct lb_nat_shard *s = lb_container_of(seat, struct lb_nat_shard, seat);
 
 	ring_begin_reading(s);
 	nat_look_soon(s);
-	if (lb_rota_has_turn(seat) && !s->poll.armed && ring_has_to_poll(s->flows))
+	if (lb_rotation_has_turn(seat) && !s->poll.armed && ring_has_to_poll(s->flows))
 		lb_timer_start(s->account->loop, &s->poll, LB_NAT_POLL_MS);
 }
 
@@ -244,7 +245,7 @@ static void ring_on_poll(struct lb_timer *t)
 
 void lb_nat_ring_look(struct lb_nat_shard *s)
 {
-	if (!s->reads || !lb_rota_has_turn(&s->seat))
+	if (!s->reads || !lb_rotation_has_turn(&s->seat))
 		return;
 	ring_follow_conntrack(s->flows);
 	ring_begin_reading(s);
@@ -256,7 +257,8 @@ void lb_nat_ring_init(struct lb_nat_shard *s)
 {
 	struct lb_nat_flows *f = s->flows;
 
-	lb_rota_init_seat(&s->seat, &f->rota, s->shard.index, s->account->loop, ring_on_turn);
+	lb_rotation_init_seat(&s->seat, &f->rotation, s->shard.index, s->account->loop,
+			      ring_on_turn);
 	lb_timer_init(&s->poll, ring_on_poll);
 	lb_closed_clients_init(&s->closed, f->grafts->table, s->account->loop);
 	s->timeouts.nat = f->nat;
@@ -266,8 +268,8 @@ void lb_nat_ring_init(struct lb_nat_shard *s)
 void lb_nat_ring_start(struct lb_nat_shard *s)
 {
 	s->reads = true;
-	lb_rota_join(&s->seat, lb_nat_ring_fd(s->flows->nat));
-	if (!lb_rota_has_turn(&s->seat))
+	lb_rotation_join(&s->seat, lb_nat_ring_fd(s->flows->nat));
+	if (!lb_rotation_has_turn(&s->seat))
 		return;
 	__atomic_store_n(&s->flows->polls, false, __ATOMIC_RELAXED);
 	ring_follow_conntrack(s->flows);
@@ -279,5 +281,5 @@ void lb_nat_ring_stop(struct lb_nat_shard *s)
 	lb_closed_clients_stop(&s->closed);
 	lb_timer_stop(s->account->loop, &s->poll);
 	lb_loop_again_cancel(s->account->loop, &s->rest);
-	lb_rota_leave(&s->seat);
+	lb_rotation_exit(&s->seat);
 }

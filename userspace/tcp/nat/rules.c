@@ -536,11 +536,11 @@ static void nat_leave_rates(struct lb_nat_rules *n)
 			n->leaving[count++] = (struct lb_nat_rate_target){
 				.rule = rule->index, .limit = rule->rate_limit};
 		else
-			lb_nat_rate_leave(n->env->nat, rule->index);
+			lb_nat_rate_release(n->env->nat, rule->index);
 	}
 	lb_nat_rate_copy(n->env->nat, n->leaving, count, lb_clock_ns());
 	for (size_t i = 0; i < count; i++)
-		lb_nat_rate_leave(n->env->nat, n->leaving[i].rule);
+		lb_nat_rate_release(n->env->nat, n->leaving[i].rule);
 }
 
 /* Returns 0 or -ENOMEM. */
@@ -607,7 +607,7 @@ static void nat_remove_rule(struct lb_nat_rules *n, struct nat_rule *r)
 	nat_let_go(n, r->held, r->held_count);
 	free(r->addresses);
 	lb_select_share_queue(r->rule->select, NULL);
-	lb_nat_sticky_leave(&r->sticky, n->env->nat, r->rule);
+	lb_nat_sticky_release(&r->sticky, n->env->nat, r->rule);
 	*r = (struct nat_rule){};
 	pthread_mutex_unlock(&n->lock);
 }
@@ -693,7 +693,7 @@ void lb_nat_rules_follow(struct lb_nat_rules *n)
 	n->env->visit_listeners(n->env, nat_witness_listener, n);
 }
 
-void lb_nat_rules_leave(struct lb_nat_rules *n)
+void lb_nat_rules_release(struct lb_nat_rules *n)
 {
 	for (size_t i = 0; i < n->count; i++)
 		nat_remove_rule(n, &n->all[i]);
@@ -817,7 +817,7 @@ void lb_nat_rules_free(struct lb_nat_rules **n)
 {
 	if (!*n)
 		return;
-	lb_nat_rules_leave(*n);
+	lb_nat_rules_release(*n);
 	lb_nat_quotas_move((*n)->env->shared, NULL);
 	pthread_mutex_destroy(&(*n)->lock);
 	free(*n);

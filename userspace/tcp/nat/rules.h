@@ -47,7 +47,7 @@ void lb_nat_rules_expect(struct lb_nat_rules *n, const struct lb_rule *rule,
  */
 void lb_nat_rules_follow(struct lb_nat_rules *n);
 /* Takes all rules off the path, and lets go of their backends. Main thread. */
-void lb_nat_rules_leave(struct lb_nat_rules *n);
+void lb_nat_rules_release(struct lb_nat_rules *n);
 
 #define LB_NAT_RENEW_ALL UINT32_MAX
 /*

@@ -142,12 +142,12 @@ static bool source_give_flow(struct lb_nat_shard *s, uint32_t entry, uint64_t ag
 	/* The limits must not miss the flow for a moment, so they count it twice for one. */
 	source_count_in(s, entry, side->backend);
 	if (!source_claim(g, side, held)) {
-		lb_flow_table_leave(s->table, entry);
+		lb_flow_table_release(s->table, entry);
 		return false;
 	}
 	/* While this thread was not running, the entry may have got another flow. */
 	if (g->accept_ns != accept_ns) {
-		lb_flow_table_leave(s->table, entry);
+		lb_flow_table_release(s->table, entry);
 		source_count_in(s, entry, side->backend);
 	}
 	source_move_counts(s, entry);

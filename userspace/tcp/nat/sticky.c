@@ -63,7 +63,7 @@ void lb_nat_sticky_follow(struct lb_nat_sticky *s, struct lb_nat *nat, const str
 	int err;
 
 	if (!rule->config->sticky.enabled) {
-		lb_nat_sticky_leave(s, nat, rule);
+		lb_nat_sticky_release(s, nat, rule);
 		return;
 	}
 	err = lb_nat_notes_open(nat);
@@ -84,7 +84,7 @@ void lb_nat_sticky_follow(struct lb_nat_sticky *s, struct lb_nat *nat, const str
 			  __ATOMIC_SEQ_CST);
 }
 
-void lb_nat_sticky_leave(struct lb_nat_sticky *s, struct lb_nat *nat, const struct lb_rule *rule)
+void lb_nat_sticky_release(struct lb_nat_sticky *s, struct lb_nat *nat, const struct lb_rule *rule)
 {
 	__atomic_fetch_and(&lb_nat_rule(nat, rule->index)->flags, (uint8_t)~LB_NAT_RULE_STICKY,
 			   __ATOMIC_SEQ_CST);

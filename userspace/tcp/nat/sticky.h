@@ -16,6 +16,6 @@ struct lb_nat_sticky {
 /* Follows the configuration of <rule>, which is on the path. Main thread. */
 void lb_nat_sticky_follow(struct lb_nat_sticky *s, struct lb_nat *nat, const struct lb_rule *rule);
 /* The programs ignore the notes of <rule> from now on. Main thread. */
-void lb_nat_sticky_leave(struct lb_nat_sticky *s, struct lb_nat *nat, const struct lb_rule *rule);
+void lb_nat_sticky_release(struct lb_nat_sticky *s, struct lb_nat *nat, const struct lb_rule *rule);
 
 #endif

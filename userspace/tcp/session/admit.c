@@ -163,7 +163,7 @@ enum lb_step lb_slot_end_wait(struct lb_session *s)
 	return slot_go_on(s);
 }
 
-void lb_slot_leave(struct lb_session *s)
+void lb_slot_exit(struct lb_session *s)
 {
 	if (s->awaits_slot)
 		(void)lb_slots_end_wait(&s->slots, &s->waiter);

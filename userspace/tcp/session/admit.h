@@ -18,6 +18,6 @@ enum lb_step lb_slot_event(struct lb_session *s, unsigned int leg, uint32_t even
 /* The wait is over: the session has got a slot, or its time in the queue has run out. */
 enum lb_step lb_slot_end_wait(struct lb_session *s);
 /* The session ends: it leaves the queue, and gives up its slots in all limits. */
-void lb_slot_leave(struct lb_session *s);
+void lb_slot_exit(struct lb_session *s);
 
 #endif

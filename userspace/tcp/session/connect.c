@@ -132,7 +132,7 @@ static void connect_backend_drop(struct lb_session *s, bool own_fault)
 	if (tells_sticky)
 		connect_tell_sticky(s, id);
 	s->nat_unanswered = false;
-	lb_tls_relay_leave(leg);
+	lb_tls_relay_release(leg);
 	leg->lead_out = 0;
 	leg->tls.alerted = leg->readable = leg->until_empty = false;
 	if (fd < 0)
@@ -380,7 +380,7 @@ static bool connect_is_relieved(const struct lb_session *s, const struct lb_back
 
 enum lb_step lb_connect_granted(struct lb_session *s)
 {
-	struct lb_backend *b = lb_select_leave(s->served_by->select, &s->waiter);
+	struct lb_backend *b = lb_select_dequeue(s->served_by->select, &s->waiter);
 	enum lb_step step;
 
 	s->waiting = false;
@@ -408,11 +408,11 @@ void lb_connect_served(struct lb_session *s)
 	connect_end_search(s);
 }
 
-void lb_connect_leave(struct lb_session *s)
+void lb_connect_exit(struct lb_session *s)
 {
 	if (s->waiting) {
 		s->waiting = false;
-		s->backend = lb_select_leave(s->served_by->select, &s->waiter);
+		s->backend = lb_select_dequeue(s->served_by->select, &s->waiter);
 		lb_slots_release_backend(&s->slots);
 	}
 	connect_end_search(s);

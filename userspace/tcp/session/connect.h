@@ -15,6 +15,6 @@ enum lb_step lb_connect_granted(struct lb_session *s);
 /* The backend has accepted the session, also its TLS. A sticky client stays there. */
 void lb_connect_served(struct lb_session *s);
 /* The session ends: takes it out of the queue, and gives up a sticky client's move. */
-void lb_connect_leave(struct lb_session *s);
+void lb_connect_exit(struct lb_session *s);
 
 #endif

@@ -22,7 +22,7 @@
 #include "tcp/session/tls_stage.h"
 #include "tcp/sockets/graft/window.h"
 #include "tcp/sockets/relay.h"
-#include "tcp/sockets/sockmap/leave.h"
+#include "tcp/sockets/sockmap/exit.h"
 #include "tcp/sockets/urgent.h"
 
 /* --- the old daemon --------------------------------------------------------------------------- */
@@ -62,7 +62,7 @@ static int handover_bring_to_relay(struct lb_session *s)
 	if (!s->carrying || p->reset.on)
 		return -EAGAIN;
 	if (p->carrier == &lb_sockmap) {
-		err = lb_sockmap_leave(p);
+		err = lb_sockmap_exit(p);
 		if (err)
 			return err;
 		lb_session_count_bytes(s);
@@ -154,7 +154,7 @@ static void handover_take_waiter(struct lb_handover *h, struct lb_session *s)
 	h->accept_ns = s->accept_ns;
 	h->wait_until_ms = s->wait_until_ms;
 	h->has_slot = s->has_rule_slot;
-	lb_connect_leave(s);
+	lb_connect_exit(s);
 }
 
 static void handover_take_slots(struct lb_handover *h, struct lb_session *s)

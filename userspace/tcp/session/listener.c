@@ -160,8 +160,8 @@ void lb_listeners_freeze_sticky(struct lb_list *listeners, bool on)
 			lb_accept_freeze(&listener_of(node)->acceptor, on);
 }
 
-void lb_listeners_leave(struct lb_list *listeners,
-			bool (*is_kept)(const struct lb_addr *addr, void *arg), void *arg)
+void lb_listeners_hand_over(struct lb_list *listeners,
+			    bool (*is_kept)(const struct lb_addr *addr, void *arg), void *arg)
 {
 	while (!lb_list_empty(listeners)) {
 		struct lb_listener *l = listener_of(listeners->next);

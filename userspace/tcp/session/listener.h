@@ -53,8 +53,8 @@ void lb_listeners_visit_rules(struct lb_list *listeners,
  * daemon has the sockets at <addr> too: then it accepts the connections in their backlogs.
  * Otherwise these connections are accepted here first.
  */
-void lb_listeners_leave(struct lb_list *listeners,
-			bool (*is_kept)(const struct lb_addr *addr, void *arg), void *arg);
+void lb_listeners_hand_over(struct lb_list *listeners,
+			    bool (*is_kept)(const struct lb_addr *addr, void *arg), void *arg);
 /*
  * Moves the listeners to other rules. successor(addr, arg) returns the rule that the listeners at
  * <addr> belong to from now on. NULL: they accept the connections in their backlogs and are closed.

@@ -129,7 +129,7 @@ static enum lb_step route_take_rule(struct lb_session *s, const struct lb_router
 	return LB_STEP_NEXT;
 }
 
-void lb_route_leave(struct lb_session *s)
+void lb_route_exit(struct lb_session *s)
 {
 	lb_account_sni_route(&s->env->account, s->served_by, -1);
 	s->served_by = s->rule;
@@ -139,9 +139,9 @@ void lb_route_leave(struct lb_session *s)
 
 /* What a client has sent so far. */
 struct look {
-	struct lb_greeting g;
+	struct lb_preread pre;
 	struct lb_client_hello hello;
-	uint8_t first[LB_GREETING_BYTES];
+	uint8_t first[LB_PREREAD_BYTES];
 	int err;     /* of lb_client_hello_read() */
 	size_t need; /* with -EAGAIN: bytes that can complete the ClientHello */
 };
@@ -158,36 +158,36 @@ static bool route_peek(struct lb_session *s, struct look *l, bool ended)
 		s->pair.error = errno;
 		return false;
 	}
-	l->g = (struct lb_greeting){.client = &s->client,
-				    .data = l->first,
-				    .len = MIN(len, sizeof(l->first)),
-				    .ended = ended || !n};
-	memcpy(l->first, data, l->g.len);
+	l->pre = (struct lb_preread){.client = &s->client,
+				     .data = l->first,
+				     .len = MIN(len, sizeof(l->first)),
+				     .ended = ended || !n};
+	memcpy(l->first, data, l->pre.len);
 	l->err = lb_client_hello_read(data, len, &l->hello, &l->need);
 	s->hello_looked += (uint32_t)len;
-	if (l->err == -EAGAIN && !l->g.ended && s->hello_looked > LOOKED_MAX)
+	if (l->err == -EAGAIN && !l->pre.ended && s->hello_looked > LOOKED_MAX)
 		l->err = -EMSGSIZE;
-	l->g.hello = l->err ? NULL : &l->hello;
-	l->g.may_be_hello = l->err == -EAGAIN && !l->g.ended;
+	l->pre.hello = l->err ? NULL : &l->hello;
+	l->pre.may_be_hello = l->err == -EAGAIN && !l->pre.ended;
 	return true;
 }
 
 /* Keeps the client's name, for the access log and for the handshake. False: there is no memory. */
-static bool route_note_name(struct lb_session *s, const struct lb_greeting *g, bool terminates)
+static bool route_note_name(struct lb_session *s, const struct lb_preread *pre, bool terminates)
 {
-	if (!g->hello || !*g->hello->name || !(terminates || s->env->account.log_line))
+	if (!pre->hello || !*pre->hello->name || !(terminates || s->env->account.log_line))
 		return true;
-	s->sni = strdup(g->hello->name);
+	s->sni = strdup(pre->hello->name);
 	return s->sni || !terminates;
 }
 
 /* Acts on a <routing> that needs no more bytes. */
-static enum lb_step route_decide(struct lb_session *s, const struct lb_greeting *g,
+static enum lb_step route_decide(struct lb_session *s, const struct lb_preread *pre,
 				 enum lb_routing routing, const struct lb_route_choice *route)
 {
-	if (!route_note_name(s, g, route && route->tls))
+	if (!route_note_name(s, pre, route && route->tls))
 		return route_end(s, LB_REASON_FULL, NULL);
-	s->offers_alpn = g->hello && g->hello->alpn_len;
+	s->offers_alpn = pre->hello && pre->hello->alpn_len;
 	route_stop_waiting(s);
 	if (routing != LB_ROUTING_NEEDS_TLS)
 		return route_take(s, routing, route);
@@ -199,10 +199,10 @@ static enum lb_step route_decide(struct lb_session *s, const struct lb_greeting 
 static enum lb_step route_wait(struct lb_session *s, const struct look *l, enum lb_routing routing)
 {
 	/* Each byte of the first record's header may show that this is not TLS. */
-	bool bytewise = routing == LB_ROUTING_NEEDS_BYTES || l->g.len < RECORD_HEAD_BYTES;
+	bool bytewise = routing == LB_ROUTING_NEEDS_BYTES || l->pre.len < RECORD_HEAD_BYTES;
 
-	if (l->g.len)
-		route_wake_at(s, (uint32_t)(bytewise ? l->g.len + 1 : l->need));
+	if (l->pre.len)
+		route_wake_at(s, (uint32_t)(bytewise ? l->pre.len + 1 : l->need));
 	return LB_STEP_WAIT;
 }
 
@@ -222,20 +222,20 @@ static enum lb_step route_by_name(struct lb_session *s, const struct lb_router *
 	const struct lb_route_choice *route = NULL;
 	enum lb_routing routing;
 
-	if (l->g.may_be_hello)
+	if (l->pre.may_be_hello)
 		return route_wait(s, l, LB_ROUTING_NEEDS_HELLO);
 	if (l->err && !route_forgives(router, l->err)) {
 		if (late)
 			return route_end(s, LB_REASON_HANDSHAKE_TIMEOUT, NULL);
-		return l->g.len ? route_refuse(s, l->err)
-				: lb_session_client_left(s, LB_REASON_TLS_FAILED);
+		return l->pre.len ? route_refuse(s, l->err)
+				  : lb_session_client_left(s, LB_REASON_TLS_FAILED);
 	}
 	if (l->err) {
 		l->hello = (struct lb_client_hello){};
-		l->g.hello = &l->hello;
+		l->pre.hello = &l->hello;
 	}
-	routing = lb_router_find(router, &l->g, &route);
-	return route_decide(s, &l->g, routing, route);
+	routing = lb_router_find(router, &l->pre, &route);
+	return route_decide(s, &l->pre, routing, route);
 }
 
 /*
@@ -260,20 +260,20 @@ static enum lb_step route_by_order(struct lb_session *s, const struct lb_router 
 				   const struct look *l, bool late)
 {
 	const struct lb_route_choice *route = NULL;
-	enum lb_routing routing = lb_router_find(router, &l->g, &route);
+	enum lb_routing routing = lb_router_find(router, &l->pre, &route);
 
 	if (routing == LB_ROUTING_NEEDS_HELLO || routing == LB_ROUTING_NEEDS_BYTES)
 		return route_wait(s, l, routing);
 	/* The handshake is bound to the name, also if the route does not ask for one. */
-	if (routing == LB_ROUTING_FOUND && route->tls && l->g.may_be_hello)
+	if (routing == LB_ROUTING_FOUND && route->tls && l->pre.may_be_hello)
 		return route_wait(s, l, LB_ROUTING_NEEDS_HELLO);
 	if (late && l->err == -EAGAIN && routing != LB_ROUTING_REFUSED && (!route || route->tls))
 		return route_waits_on(s, router, route)
 			       ? LB_STEP_WAIT
 			       : route_end(s, LB_REASON_HANDSHAKE_TIMEOUT, NULL);
-	if (!route && !l->g.len && l->g.ended)
+	if (!route && !l->pre.len && l->pre.ended)
 		return lb_session_client_left(s, LB_REASON_UNKNOWN_NAME);
-	return route_decide(s, &l->g, routing, route);
+	return route_decide(s, &l->pre, routing, route);
 }
 
 /* <closed>: the client sends nothing more. <late>: its time is over. */
@@ -335,16 +335,16 @@ static enum lb_step route_look_decrypted(struct lb_session *s, bool late)
 	static const char outdated[] = "a reload has changed tls since its handshake";
 	const struct lb_router *router = lb_terms_router(s);
 	const struct lb_direction *dir = &s->pair.dir[LB_LEG_CLIENT];
-	int more = lb_tls_relay_read_ahead(&s->pair, LB_GREETING_BYTES);
+	int more = lb_tls_relay_read_ahead(&s->pair, LB_PREREAD_BYTES);
 	const struct lb_route_choice *route = NULL;
 	struct lb_client_hello hello;
 	uint8_t alpn[1 + UINT8_MAX];
-	const struct lb_greeting g = {.client = &s->client,
-				      .hello = &hello,
-				      .data = (const uint8_t *)dir->held,
-				      .len = dir->held_end,
-				      .ended = late || !more,
-				      .decrypted = true};
+	const struct lb_preread pre = {.client = &s->client,
+				       .hello = &hello,
+				       .data = (const uint8_t *)dir->held,
+				       .len = dir->held_end,
+				       .ended = late || !more,
+				       .decrypted = true};
 	enum lb_routing routing;
 
 	if (more < 0)
@@ -355,7 +355,7 @@ static enum lb_step route_look_decrypted(struct lb_session *s, bool late)
 			       : route_end(s, LB_REASON_TLS_FAILED, outdated);
 	s->terms = lb_router_terms(router);
 	lb_terms_recall_hello(s, &hello, alpn);
-	routing = lb_router_find(router, &g, &route);
+	routing = lb_router_find(router, &pre, &route);
 	if (routing == LB_ROUTING_NEEDS_BYTES || routing == LB_ROUTING_NEEDS_HELLO)
 		return LB_STEP_WAIT;
 	if (routing == LB_ROUTING_FOUND && !route_keeps_handshake(s, route->tls))

@@ -19,6 +19,6 @@ enum lb_step lb_route_decrypted_event(struct lb_session *s, unsigned int leg, ui
 enum lb_step lb_route_decrypted_timeout(struct lb_session *s);
 
 /* The session ends: its route no longer counts it. */
-void lb_route_leave(struct lb_session *s);
+void lb_route_exit(struct lb_session *s);
 
 #endif

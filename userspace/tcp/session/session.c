@@ -291,7 +291,7 @@ static void session_leave_limits(struct lb_session *s)
 		return;
 	for (unsigned int d = 0; d < 2; d++)
 		s->pair.dir[d].budget = NULL;
-	lb_bandwidth_limit_leave(s->bandwidth, lb_loop_now_ns(s->env->carrier.loop));
+	lb_bandwidth_limit_release(s->bandwidth, lb_loop_now_ns(s->env->carrier.loop));
 	lb_slab_put(&s->env->shares, s->bandwidth);
 	s->bandwidth = NULL;
 }
@@ -472,7 +472,7 @@ void lb_session_close(struct lb_session *s, enum lb_reason reason, bool clean)
 	lb_list_remove(&s->recheck);
 	lb_carrier_quiesce(&s->pair);
 	lb_timer_stop(env->carrier.loop, &s->timer);
-	lb_connect_leave(s);
+	lb_connect_exit(s);
 	lb_recovery_end(s);
 	/* The client may connect again as soon as it sees the close. */
 	lb_slots_release_client(&s->slots, &s->client);
@@ -484,10 +484,10 @@ void lb_session_close(struct lb_session *s, enum lb_reason reason, bool clean)
 		s->pair.carrier->stop(&s->pair);
 	/* The access log tells of the client's TLS. */
 	lb_session_record_end(s, reason);
-	lb_tls_stage_leave(s);
+	lb_tls_stage_exit(s);
 	session_leave_limits(s);
-	lb_slot_leave(s);
-	lb_route_leave(s);
+	lb_slot_exit(s);
+	lb_route_exit(s);
 	lb_session_let_go(s);
 }
 
@@ -591,10 +591,10 @@ void lb_session_take_out(struct lb_session *s, int fd[2])
 	if (s->carrying)
 		s->pair.carrier->stop(&s->pair);
 	lb_account_open(&s->env->account, s->rule, -1);
-	lb_tls_stage_leave(s);
+	lb_tls_stage_exit(s);
 	session_leave_limits(s);
-	lb_slot_leave(s);
-	lb_route_leave(s);
+	lb_slot_exit(s);
+	lb_route_exit(s);
 	lb_session_let_go(s);
 }
 

@@ -204,7 +204,7 @@ void lb_session_resume(struct lb_session *s);
  * For tcp/session/handover.c: removes a session that relay carries, or a waiter, from this daemon.
  * Nothing is closed, logged or counted as an end. <fd> receives the descriptors, which the caller
  * owns from then on; what the pair holds is freed. The caller must call lb_session_count_bytes()
- * before, or for a waiter lb_connect_leave().
+ * before, or for a waiter lb_connect_exit().
  */
 void lb_session_take_out(struct lb_session *s, int fd[2]);
 

@@ -35,7 +35,7 @@ void lb_session_lend_slots(struct lb_session *s)
 {
 	const struct lb_pair *p = &s->pair;
 
-	s->lent.leave = graft_release_slots;
+	s->lent.release = graft_release_slots;
 	lb_grafts_lend_slots(s->env->carrier.grafts, p->graft.entry, &s->lent);
 	/* If the program has reported the flow's end before, no slots could be given up yet. */
 	if (lb_graft_is_over(lb_grafts_entry(p)))
@@ -119,7 +119,7 @@ static void graft_hand_on(struct lb_session *s)
 	flow.failed_tries = LB_TAKE_PTR(s->failed_tries);
 	flow.sni = LB_TAKE_PTR(s->sni);
 	lb_flows_away_keep(away, s->pair.graft.entry, flow);
-	lb_route_leave(s);
+	lb_route_exit(s);
 }
 
 /*

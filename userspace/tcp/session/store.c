@@ -8,7 +8,7 @@
 #include "kernel/sockmap/tables.h"
 #include "tcp/session/session.h"
 #include "tcp/session/target.h"
-#include "tcp/sockets/sockmap/leave.h"
+#include "tcp/sockets/sockmap/exit.h"
 #include "tcp/sockets/sockmap/sockmap.h"
 #include "tcp/table/repair.h"
 #include "tcp/table/table.h"
@@ -200,7 +200,7 @@ static void sessions_demand_graft(const struct lb_flow_ref *f)
 		return;
 	f->at->spent += LB_FLOW_PRICE_OF_ASKING;
 	if (p->carrier == &lb_sockmap) {
-		if (lb_sockmap_leave(p))
+		if (lb_sockmap_exit(p))
 			return;
 		lb_session_count_bytes(s);
 		lb_sockmap_become_relay(p);

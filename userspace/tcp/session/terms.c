@@ -77,15 +77,15 @@ void lb_terms_recall_hello(const struct lb_session *s, struct lb_client_hello *r
 		memcpy(alpn + 1, agreed, len);
 }
 
-/* Returns the route for <g>. NULL: there is none, or the client's data leave it open. */
+/* Returns the route for <pre>. NULL: there is none, or the client's data leave it open. */
 static const struct lb_route_choice *terms_find(const struct lb_router *router,
-						const struct lb_greeting *g)
+						const struct lb_preread *pre)
 {
 	const struct lb_route_choice *route;
 
-	if (!g->hello && !lb_config_routes_by_order(lb_router_config(router)))
+	if (!pre->hello && !lb_config_routes_by_order(lb_router_config(router)))
 		return NULL;
-	return lb_router_find(router, g, &route) == LB_ROUTING_FOUND ? route : NULL;
+	return lb_router_find(router, pre, &route) == LB_ROUTING_FOUND ? route : NULL;
 }
 
 static const struct lb_route_choice *terms_route_by_handshake(const struct lb_session *s,
@@ -94,35 +94,35 @@ static const struct lb_route_choice *terms_route_by_handshake(const struct lb_se
 	const struct lb_direction *dir = &s->pair.dir[LB_LEG_CLIENT];
 	struct lb_client_hello hello;
 	uint8_t alpn[1 + UINT8_MAX];
-	const struct lb_greeting g = {.client = &s->client,
-				      .hello = &hello,
-				      .data = (const uint8_t *)dir->held,
-				      .len = dir->held_end,
-				      .decrypted = s->routes_decrypted};
+	const struct lb_preread pre = {.client = &s->client,
+				       .hello = &hello,
+				       .data = (const uint8_t *)dir->held,
+				       .len = dir->held_end,
+				       .decrypted = s->routes_decrypted};
 
 	lb_terms_recall_hello(s, &hello, alpn);
 	/* Without routes, the session has not kept the client's name. */
-	return s->routed ? terms_find(router, &g) : NULL;
+	return s->routed ? terms_find(router, &pre) : NULL;
 }
 
 /* Without a handshake, all that the client has sent is still in its socket. */
 static const struct lb_route_choice *terms_route_by_socket(const struct lb_session *s,
 							   const struct lb_router *router)
 {
-	uint8_t *data = (uint8_t *)s->env->carrier.scratch, first[LB_GREETING_BYTES];
+	uint8_t *data = (uint8_t *)s->env->carrier.scratch, first[LB_PREREAD_BYTES];
 	ssize_t n =
 		recv(s->pair.leg[LB_LEG_CLIENT].watch.fd, data, LB_CLIENT_HELLO_WIRE_MAX, MSG_PEEK);
 	size_t len = n > 0 ? (size_t)n : 0, need;
-	struct lb_greeting g = {
+	struct lb_preread pre = {
 		.client = &s->client, .data = first, .len = MIN(len, sizeof(first))};
 	struct lb_client_hello hello;
 	int err;
 
-	memcpy(first, data, g.len);
+	memcpy(first, data, pre.len);
 	err = lb_client_hello_read(data, len, &hello, &need);
-	g.hello = err ? NULL : &hello;
-	g.may_be_hello = err == -EAGAIN;
-	return terms_find(router, &g);
+	pre.hello = err ? NULL : &hello;
+	pre.may_be_hello = err == -EAGAIN;
+	return terms_find(router, &pre);
 }
 
 /* Gives the session the terms of <router>, if these would have led its client to the same place. */

@@ -138,11 +138,11 @@ bool lb_tls_stage_has_unread(const struct lb_leg *leg)
 	return SSL_has_pending(leg->tls.ssl) || (!ioctl(leg->watch.fd, FIONREAD, &bytes) && bytes);
 }
 
-void lb_tls_stage_leave(struct lb_session *s)
+void lb_tls_stage_exit(struct lb_session *s)
 {
 	lb_list_remove(&s->handshake);
-	lb_tls_relay_leave(&s->pair.leg[LB_LEG_CLIENT]);
-	lb_tls_relay_leave(&s->pair.leg[LB_LEG_BACKEND]);
+	lb_tls_relay_release(&s->pair.leg[LB_LEG_CLIENT]);
+	lb_tls_relay_release(&s->pair.leg[LB_LEG_BACKEND]);
 	lb_tls_free(&s->tls);
 	lb_backend_tls_free(&s->backend_tls);
 	/* What was decrypted to select a route, if no carrier has got it. */

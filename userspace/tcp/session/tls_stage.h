@@ -26,6 +26,6 @@ enum lb_step lb_tls_out_timeout(struct lb_session *s);
 bool lb_tls_stage_has_unread(const struct lb_leg *leg);
 
 /* The session ends: frees the TLS state of both legs, and leaves the row of waiting handshakes. */
-void lb_tls_stage_leave(struct lb_session *s);
+void lb_tls_stage_exit(struct lb_session *s);
 
 #endif

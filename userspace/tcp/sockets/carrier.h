@@ -273,7 +273,7 @@ struct lb_pair {
 		bool short_of_memory;       /* TCP is short of memory: S6 in sockmap.c */
 		uint64_t short_since_ns;    /* when the shortage of memory began */
 		uint64_t memory_checked_ns; /* when the kernel was last asked about memory */
-		/* Since when verdicts are held up (leave.c); 0: they are not. */
+		/* Since when verdicts are held up (exit.c); 0: they are not. */
 		uint64_t leave_ns;
 		uint64_t poll_since_ns; /* since when it waits for what makes no event; or 0 */
 	} sockmap;

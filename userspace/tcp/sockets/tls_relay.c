@@ -541,8 +541,8 @@ int lb_tls_relay_read_ahead(struct lb_pair *p, uint32_t most)
 	return have < most && !tls_is_over(leg);
 }
 
-void lb_tls_relay_leave(struct lb_leg *leg)
+void lb_tls_relay_release(struct lb_leg *leg)
 {
-	lb_tls_context_leave(leg->tls.ssl);
+	lb_tls_context_release_ssl(leg->tls.ssl);
 	leg->tls.ssl = NULL;
 }

@@ -19,6 +19,6 @@ extern const struct lb_carrier lb_tls_relay;
 int lb_tls_relay_read_ahead(struct lb_pair *p, uint32_t most);
 
 /* Frees the TLS state of <leg>, if it has any, without sending anything to the peer. */
-void lb_tls_relay_leave(struct lb_leg *leg);
+void lb_tls_relay_release(struct lb_leg *leg);
 
 #endif

@@ -168,7 +168,7 @@ struct lb_flow_away lb_flows_away_take(struct lb_flows_away *away, uint32_t entr
 	if (!away_is_gone(lb_graft_table_entry(away->grafts->table, entry), k.accept_ns))
 		return k.flow;
 	if (k.flow.ports)
-		lb_ports_leave(k.flow.ports, k.port);
+		lb_ports_release(k.flow.ports, k.port);
 	lb_flow_away_fini(&k.flow);
 	return (struct lb_flow_away){};
 }

@@ -195,7 +195,7 @@ static void conntrack_follow_host(struct lb_grafts *grafts, uint32_t entry)
 	grafts->conntrack_s[entry] = 0;
 }
 
-void lb_graft_conntrack_leave(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns)
+void lb_graft_conntrack_sockets_closed(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns)
 {
 	struct lb_graft_holds holds = {.count = 0};
 	struct lb_tuple tuple;

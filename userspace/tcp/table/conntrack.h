@@ -37,7 +37,7 @@ void lb_graft_conntrack_inherit(struct lb_grafts *grafts, uint32_t entry, uint64
 /* To be called when the flow has come from another daemon, which may have held its entries. */
 void lb_graft_conntrack_adopt(struct lb_graft *g);
 /* To be called when our sockets are closed. */
-void lb_graft_conntrack_leave(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns);
+void lb_graft_conntrack_sockets_closed(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns);
 /*
  * Makes sure that conntrack knows leg <leg>'s connection, because we are about to send a packet of
  * our own there. True: the entry is not to stay, and the caller calls the next function.

@@ -45,7 +45,7 @@ static void end_write_down(struct lb_flow_table *ft, uint32_t entry)
 	lb_graft_record_end(ft->opts.account, table_owner_of(ft, entry), table_note_of(ft, entry),
 			    g, ft->grafts->snis[entry], table_now_ns(ft));
 	lb_flow_table_end_copy(ft, entry, true);
-	lb_flow_table_leave(ft, entry);
+	lb_flow_table_release(ft, entry);
 	g->owner = LB_GRAFT_LINGERS;
 }
 
@@ -101,7 +101,7 @@ void lb_flow_table_drop(struct lb_flow_table *ft, uint32_t entry)
 	lb_graft_unhook(ft->grafts, entry);
 	lb_account_open(ft->opts.account, table_owner_of(ft, entry)->rule, -1);
 	lb_flow_table_end_copy(ft, entry, false);
-	lb_flow_table_leave(ft, entry);
+	lb_flow_table_release(ft, entry);
 	g->owner = LB_GRAFT_LINGERS;
 	if (!g->due_ns)
 		end_remove(ft, entry);
@@ -199,7 +199,7 @@ static void end_check(struct lb_flow_table *ft, uint32_t entry)
 	if (has_session) {
 		lb_grafts_release_slots(ft->grafts, entry);
 	} else if (table_is_kept(ft, entry)) {
-		lb_flow_table_leave_limits(ft, entry);
+		lb_flow_table_release_limits(ft, entry);
 		lb_graft_conntrack_over(ft->grafts, entry, &ft->closed);
 	}
 	if (!lb_graft_has_ended(g))
@@ -290,7 +290,7 @@ static void end_on_due(struct lb_timer *t)
 	end_arm_due(ft, DUE_PAUSE_MS);
 }
 
-static void end_on_ring(struct lb_rota_seat *seat)
+static void end_on_ring(struct lb_rotation_seat *seat)
 {
 	struct lb_flow_table *ft = lb_container_of(seat, struct lb_flow_table, ring);
 	uint32_t entries[LB_RECORDS_SLICE];
@@ -345,8 +345,8 @@ bool lb_flow_table_settle(struct lb_flow_table *ft, uint32_t entry)
 
 void lb_flow_table_init_ends(struct lb_flow_table *ft)
 {
-	lb_rota_init_seat(&ft->ring, lb_flow_events_rota(ft->grafts->events), ft->opts.shard.index,
-			  ft->loop, end_on_ring);
+	lb_rotation_init_seat(&ft->ring, lb_flow_events_rotation(ft->grafts->events),
+			      ft->opts.shard.index, ft->loop, end_on_ring);
 	lb_closed_clients_init(&ft->closed, ft->grafts->table, ft->loop);
 	lb_stale_resets_init(&ft->resets, ft->grafts->table, ft->loop);
 	lb_timer_init(&ft->due, end_on_due);
@@ -355,7 +355,7 @@ void lb_flow_table_init_ends(struct lb_flow_table *ft)
 
 void lb_flow_table_start_ends(struct lb_flow_table *ft)
 {
-	lb_rota_join(&ft->ring, lb_graft_table_ring_fd(ft->grafts->table));
+	lb_rotation_join(&ft->ring, lb_graft_table_ring_fd(ft->grafts->table));
 }
 
 void lb_flow_table_stop_ends(struct lb_flow_table *ft)
@@ -365,5 +365,5 @@ void lb_flow_table_stop_ends(struct lb_flow_table *ft)
 	ft->early_count = 0;
 	lb_closed_clients_stop(&ft->closed);
 	lb_stale_resets_stop(&ft->resets);
-	lb_rota_leave(&ft->ring);
+	lb_rotation_exit(&ft->ring);
 }

@@ -249,7 +249,7 @@ void lb_grafts_release_slots(struct lb_grafts *g, uint32_t entry)
 {
 	pthread_mutex_lock(&g->slots_lock);
 	if (g->slots[entry])
-		g->slots[entry]->leave(g->slots[entry]);
+		g->slots[entry]->release(g->slots[entry]);
 	g->slots[entry] = NULL;
 	pthread_mutex_unlock(&g->slots_lock);
 }
@@ -498,5 +498,5 @@ void lb_grafts_release(struct lb_grafts *grafts, uint32_t entry, struct lb_ports
 	lb_grafts_put(grafts, entry);
 	/* The port is freed last, so that its next user finds neither key nor entry. */
 	if (ports)
-		lb_ports_leave(ports, port);
+		lb_ports_release(ports, port);
 }

@@ -51,7 +51,7 @@ struct lb_graft_owner {
 _Static_assert(sizeof(struct lb_graft_owner) <= 64, "each flow has one");
 
 struct lb_graft_slots {
-	void (*leave)(struct lb_graft_slots *slots);
+	void (*release)(struct lb_graft_slots *slots);
 };
 
 struct lb_grafts {
@@ -213,11 +213,11 @@ static inline char *lb_grafts_take_sni(struct lb_grafts *grafts, uint32_t entry)
 /*
  * The session that still has <entry> lends its slots in the connection limits to the flow table,
  * which learns first that the flow is over. The session takes them back with NULL before it ends.
- * <leave> gives the slots back to the limits. It runs in the flow table's thread, and the session
+ * <release> gives the slots back to the limits. It runs in the flow table's thread, and the session
  * does not end while it runs.
  */
 void lb_grafts_lend_slots(struct lb_grafts *g, uint32_t entry, struct lb_graft_slots *slots);
-/* Calls <leave> of the lent slots, once. Harmless when no session has lent any. Any thread. */
+/* Calls <release> of the lent slots, once. Harmless when no session has lent any. Any thread. */
 void lb_grafts_release_slots(struct lb_grafts *g, uint32_t entry);
 
 /* Frees the entry, its keys and its port. <ports>: the backend's port allocator, or NULL. */

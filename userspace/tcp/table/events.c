@@ -29,7 +29,7 @@ struct inbox {
 struct lb_flow_events {
 	struct lb_graft_table *table;
 	uint32_t shards;
-	struct lb_rota rota;
+	struct lb_rotation rotation;
 	pthread_mutex_t lock; /* for the ring, and the members below */
 	uint64_t calm_ns;     /* each event moves this time ahead by EVENT_NS */
 	struct inbox inboxes[];
@@ -78,7 +78,7 @@ static uint32_t events_take_own(struct inbox *from, uint32_t ret[LB_RECORDS_SLIC
 	return count;
 }
 
-uint32_t lb_flow_events_take(struct lb_flow_events *e, struct lb_rota_seat *seat,
+uint32_t lb_flow_events_take(struct lb_flow_events *e, struct lb_rotation_seat *seat,
 			     uint32_t ret[LB_RECORDS_SLICE])
 {
 	struct slice s = {.events = e, .last = seat->index};
@@ -93,19 +93,19 @@ uint32_t lb_flow_events_take(struct lb_flow_events *e, struct lb_rota_seat *seat
 	s.shards = own->count ? s.shards | 1u << seat->index : s.shards & ~(1u << seat->index);
 	pthread_mutex_unlock(&e->lock);
 
-	if (!count && lb_rota_pass(seat, s.last))
+	if (!count && lb_rotation_pass(seat, s.last))
 		s.shards &= ~(1u << s.last);
-	else if (frequent && s.count < LB_RECORDS_SLICE && lb_rota_has_turn(seat))
-		lb_rota_pause(seat, PAUSE_MS);
+	else if (frequent && s.count < LB_RECORDS_SLICE && lb_rotation_has_turn(seat))
+		lb_rotation_pause(seat, PAUSE_MS);
 	for (uint32_t i = 0; i < e->shards; i++)
 		if (s.shards >> i & 1)
-			(void)lb_rota_wake(&e->rota, i);
+			(void)lb_rotation_wake(&e->rotation, i);
 	return count;
 }
 
-struct lb_rota *lb_flow_events_rota(struct lb_flow_events *e)
+struct lb_rotation *lb_flow_events_rotation(struct lb_flow_events *e)
 {
-	return &e->rota;
+	return &e->rotation;
 }
 
 int lb_flow_events_new(struct lb_flow_events **ret, struct lb_graft_table *table, uint32_t shards)

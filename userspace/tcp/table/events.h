@@ -17,13 +17,13 @@ struct lb_flow_events;
 int lb_flow_events_new(struct lb_flow_events **ret, struct lb_graft_table *table, uint32_t shards);
 void lb_flow_events_free(struct lb_flow_events **events);
 
-/* Each flow table has a seat in this rota, with the index of its shard. */
-struct lb_rota *lb_flow_events_rota(struct lb_flow_events *e);
+/* Each flow table has a seat in this rotation, with the index of its shard. */
+struct lb_rotation *lb_flow_events_rotation(struct lb_flow_events *e);
 /*
  * Reads a slice of the ring, and returns how many entries of the shard of <seat> are in <ret>.
  * The seat's function runs again if more are left.
  */
-uint32_t lb_flow_events_take(struct lb_flow_events *e, struct lb_rota_seat *seat,
+uint32_t lb_flow_events_take(struct lb_flow_events *e, struct lb_rotation_seat *seat,
 			     uint32_t ret[LB_RECORDS_SLICE]);
 
 #endif

@@ -19,7 +19,7 @@ struct lb_flow_table {
 	struct lb_flow_store store;
 	struct lb_grafts *grafts;
 	struct lb_loop *loop;
-	struct lb_rota_seat ring;
+	struct lb_rotation_seat ring;
 	struct lb_closed_clients closed;
 	struct lb_stale_resets resets;
 	struct lb_flow_copies copies;

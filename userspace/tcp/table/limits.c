@@ -22,7 +22,7 @@ static bool limits_began_as_nat(const struct lb_flow_table *ft, uint32_t entry)
 	return g->owner == LB_GRAFT_BY_PROGRAM || lb_graft_carrier(g) == LB_CARRIER_NAT;
 }
 
-void lb_flow_table_leave_limits(struct lb_flow_table *ft, uint32_t entry)
+void lb_flow_table_release_limits(struct lb_flow_table *ft, uint32_t entry)
 {
 	const struct lb_addr client = limits_client_of(ft, entry);
 
@@ -100,7 +100,7 @@ void lb_flow_table_enter_unknown(struct lb_flow_table *ft, uint32_t entry)
 	lb_pool_put(&backend);
 }
 
-struct lb_flow_slots lb_flow_table_leave_away(struct lb_flow_table *ft, uint32_t entry)
+struct lb_flow_slots lb_flow_table_release_away(struct lb_flow_table *ft, uint32_t entry)
 {
 	struct lb_graft_owner *owner = table_owner_of(ft, entry);
 	const struct lb_addr client = limits_client_of(ft, entry);
@@ -108,11 +108,11 @@ struct lb_flow_slots lb_flow_table_leave_away(struct lb_flow_table *ft, uint32_t
 
 	lb_flows_away_add(ft->grafts->away, entry, lb_slots_split(&owner->slots), &client);
 	vacated = lb_slots_move(&owner->slots);
-	lb_flow_table_leave(ft, entry);
+	lb_flow_table_release(ft, entry);
 	return vacated;
 }
 
-void lb_flow_table_leave(struct lb_flow_table *ft, uint32_t entry)
+void lb_flow_table_release(struct lb_flow_table *ft, uint32_t entry)
 {
 	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, entry);
 	const struct lb_addr client = limits_client_of(ft, entry);

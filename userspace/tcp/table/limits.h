@@ -27,19 +27,19 @@ void lb_flow_table_enter_unknown(struct lb_flow_table *ft, uint32_t entry);
  */
 void lb_flow_table_inherit_client(struct lb_flow_table *ft, uint32_t entry);
 /* Stops counting the graft, and drops the reference to its backend. */
-void lb_flow_table_leave(struct lb_flow_table *ft, uint32_t entry);
+void lb_flow_table_release(struct lb_flow_table *ft, uint32_t entry);
 
 /*
- * Like lb_flow_table_leave(), for a flow that another daemon has from now on (away.h). Returns its
- * vacated slots.
+ * Like lb_flow_table_release(), for a flow that another daemon has from now on (away.h). Returns
+ * its vacated slots.
  */
-struct lb_flow_slots lb_flow_table_leave_away(struct lb_flow_table *ft, uint32_t entry);
+struct lb_flow_slots lb_flow_table_release_away(struct lb_flow_table *ft, uint32_t entry);
 
 /*
  * A graft gives up its slots in the limits when both peers have closed, before the flow is logged.
  * The reference to the backend stays.
  */
-void lb_flow_table_leave_limits(struct lb_flow_table *ft, uint32_t entry);
+void lb_flow_table_release_limits(struct lb_flow_table *ft, uint32_t entry);
 /*
  * Takes the slots again, because the flow lives on: what looked like its end was a forged packet,
  * or a reset that the other peer did not accept.

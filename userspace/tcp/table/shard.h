@@ -9,13 +9,13 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include "loop/rota.h"
+#include "loop/rotation.h"
 
 /*
  * Most workers that have a shard. More would gain nothing: the kernel carries out one request to
  * conntrack at a time (nfnl_lock()), and all CPUs share one ring for the ends of flows.
  */
-#define LB_SHARDS_MAX LB_ROTA_SEATS_MAX
+#define LB_SHARDS_MAX LB_ROTATION_SEATS_MAX
 /* Entries in a run. Flows that begin together often end together, and then wake one worker. */
 #define LB_SHARD_RUN 256u
 

@@ -96,7 +96,7 @@ static void table_hand_over_entry(struct lb_flow_table *ft, uint32_t entry,
 		lb_graft_conntrack_hand_over(table_entry_of(ft, entry), holds);
 		lb_flow_table_count_bytes(ft, entry);
 		lb_account_open(ft->opts.account, owner->rule, -1);
-		flow.slots = lb_flow_table_leave_away(ft, entry);
+		flow.slots = lb_flow_table_release_away(ft, entry);
 	}
 	lb_flows_away_keep(ft->grafts->away, entry, flow);
 }

@@ -303,7 +303,7 @@ bool lb_udp_store_unload(int dir_fd)
 	return store_remove_file(dir_fd);
 }
 
-void lb_udp_store_leave(struct lb_udp_store *s, bool keep)
+void lb_udp_store_release(struct lb_udp_store *s, bool keep)
 {
 	if (s->is_claimed && !keep)
 		store_remove(s);
@@ -323,7 +323,7 @@ void lb_udp_store_close(struct lb_udp_store **store)
 	if (s->is_history_new)
 		(void)unlinkat(s->dir_fd, HISTORY, 0);
 	lb_cleanup_close(&s->history_fd);
-	lb_udp_store_leave(s, false);
+	lb_udp_store_release(s, false);
 	store_close_home(&s->home);
 	store_close_home(&s->former);
 	lb_udp_program_close(&s->program);

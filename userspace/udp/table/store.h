@@ -54,7 +54,7 @@ void lb_udp_store_tidy(struct lb_udp_store *s);
 /* Returns the descriptor that the next daemon needs; -1: it needs none. NULL is fine. */
 int lb_udp_store_fd(const struct lb_udp_store *s);
 /* Gives up the claim. With <keep> the next daemon goes on with the table; else it is removed. */
-void lb_udp_store_leave(struct lb_udp_store *s, bool keep);
+void lb_udp_store_release(struct lb_udp_store *s, bool keep);
 /* Removes the table if it is claimed. Does nothing for NULL inside. */
 void lb_udp_store_close(struct lb_udp_store **store);
 /* Removes the files of a dead daemon from its run directory. Returns whether there was one. */

@@ -209,7 +209,7 @@ static void who_waits_is_served_when_another_node_lets_go(void **state)
 	release(&nodes[1], 1);
 	go(5);
 	assert_ptr_equal(lb_wakeup_queue_next(&nodes[0].wakeups), &w);
-	nodes[0].taken[nodes[0].taken_count++] = lb_select_leave(nodes[0].select, &w);
+	nodes[0].taken[nodes[0].taken_count++] = lb_select_dequeue(nodes[0].select, &w);
 	assert_non_null(nodes[0].taken[0]);
 	assert_within(LIMIT);
 	finish();

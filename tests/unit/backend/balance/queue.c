@@ -78,7 +78,7 @@ static int served(void)
 
 	if (!w)
 		return -1;
-	assert_ptr_equal(lb_select_leave(fx.select, w), &fx.backend);
+	assert_ptr_equal(lb_select_dequeue(fx.select, w), &fx.backend);
 	return (int)(w - fx.waiters);
 }
 
@@ -120,7 +120,7 @@ static void new_clients_do_not_keep_a_client_from_its_next_turn(void **state)
 		assert_int_equal(served(), i == 1 ? 3 : i / 2);
 	}
 	for (int i = 0; i < 3; i++)
-		assert_null(lb_select_leave(fx.select, &fx.waiters[(int[]){2, 4, 5}[i]]));
+		assert_null(lb_select_dequeue(fx.select, &fx.waiters[(int[]){2, 4, 5}[i]]));
 	assert_int_equal(lb_select_waiting(fx.select), 0);
 	teardown();
 }
@@ -138,7 +138,7 @@ static void a_client_keeps_its_turn_when_one_of_its_connections_gives_up(void **
 		assert_non_null(take());
 		for (int i = 0; i < 4; i++)
 			assert_int_equal(waits(i, i < 3 ? 'a' : 'b'), 0);
-		assert_null(lb_select_leave(fx.select, &fx.waiters[gone]));
+		assert_null(lb_select_dequeue(fx.select, &fx.waiters[gone]));
 		for (int i = 0; i < 3; i++) {
 			lb_select_release(fx.select, &fx.backend);
 			assert_int_equal(served(), order[gone][i] - '0');
@@ -173,11 +173,11 @@ static void a_queue_that_is_full_takes_nobody(void **state)
 		assert_int_equal(lb_select_wait(fx.select, &fx.waiters[i], 3), 0);
 	assert_int_equal(lb_select_wait(fx.select, &fx.waiters[3], 3), -ENOSPC);
 	assert_int_equal(fx.waiters[3].state, LB_WAITER_OUT);
-	assert_null(lb_select_leave(fx.select, &fx.waiters[1]));
+	assert_null(lb_select_dequeue(fx.select, &fx.waiters[1]));
 	assert_int_equal(lb_select_wait(fx.select, &fx.waiters[3], 3), 0);
-	assert_null(lb_select_leave(fx.select, &fx.waiters[0]));
-	assert_null(lb_select_leave(fx.select, &fx.waiters[2]));
-	assert_null(lb_select_leave(fx.select, &fx.waiters[3]));
+	assert_null(lb_select_dequeue(fx.select, &fx.waiters[0]));
+	assert_null(lb_select_dequeue(fx.select, &fx.waiters[2]));
+	assert_null(lb_select_dequeue(fx.select, &fx.waiters[3]));
 	teardown();
 }
 
@@ -197,7 +197,7 @@ static void who_leaves_at_the_last_moment_has_its_backend(void **state)
 	assert_non_null(take());
 	assert_int_equal(waits(0, 'a'), 0);
 	lb_select_release(fx.select, &fx.backend);
-	assert_ptr_equal(lb_select_leave(fx.select, &fx.waiters[0]), &fx.backend);
+	assert_ptr_equal(lb_select_dequeue(fx.select, &fx.waiters[0]), &fx.backend);
 	assert_int_equal(served(), -1);
 	assert_int_equal(fx.backend.active, 1);
 	teardown();

@@ -848,18 +848,18 @@ static void the_program_knows_that_clients_wait(void **state)
 	}
 	lb_select_share_queue(fx.select, &other);
 	assert_true(!queued && other == 1);
-	assert_null(lb_select_leave(fx.select, &waiters[0]));
+	assert_null(lb_select_dequeue(fx.select, &waiters[0]));
 	assert_int_equal(other, 1);
 	lb_select_look_again(fx.select);
 	assert_null(lb_wakeup_queue_next(&wakeups));
 	entries[0].flows = 0;
 	lb_select_look_again(fx.select);
 	assert_ptr_equal(lb_wakeup_queue_next(&wakeups), &waiters[1]);
-	assert_ptr_equal(lb_select_leave(fx.select, &waiters[1]), &fx.backends[0]);
+	assert_ptr_equal(lb_select_dequeue(fx.select, &waiters[1]), &fx.backends[0]);
 	assert_int_equal(other, 1);
 	lb_select_release(fx.select, &fx.backends[0]);
 	assert_int_equal(other, 0);
-	assert_ptr_equal(lb_select_leave(fx.select, &waiters[2]), &fx.backends[0]);
+	assert_ptr_equal(lb_select_dequeue(fx.select, &waiters[2]), &fx.backends[0]);
 	lb_select_share_queue(fx.select, NULL);
 	lb_select_free(&fx.select);
 	lb_wakeup_queue_fini(&wakeups);
@@ -925,7 +925,7 @@ static void no_waiting_client_misses_the_end_of_a_connection(void **state)
 			looked_again++;
 			lb_select_look_again(fx.select);
 		}
-		assert_ptr_equal(lb_select_leave(fx.select, &w), &fx.backends[0]);
+		assert_ptr_equal(lb_select_dequeue(fx.select, &w), &fx.backends[0]);
 		lb_select_release(fx.select, &fx.backends[0]);
 	}
 	pthread_join(program, NULL);

@@ -254,12 +254,12 @@ static void a_session_ends_politely_whatever_happens(void **state)
 	/* The time is up: within the login, and then within the query. */
 	lb_answer_init(&a, &mysql_do);
 	SAID(&a, "\x29", "");
-	lb_answer_leave(&a);
+	lb_answer_goodbye(&a);
 	assert_int_equal(a.reply_len, 0);
 	lb_answer_init(&a, &mysql_do);
 	(void)lb_answer_feed(&a, MYSQL_LOGIN, sizeof(MYSQL_LOGIN) - 1);
 	a.reply_len = 0;
-	lb_answer_leave(&a);
+	lb_answer_goodbye(&a);
 	assert_int_equal(a.reply_len, 5);
 	assert_memory_equal(a.reply, "\x01\0\0\0\x01", 5);
 }

@@ -62,7 +62,7 @@ static void a_port_that_a_graft_has_is_not_handed_out(void **state)
 
 		assert_true(port != MIN && port != MIN + 64 && port != MAX);
 	}
-	lb_ports_leave(ports, MIN + 64);
+	lb_ports_release(ports, MIN + 64);
 	for (int i = 0; i <= MAX - MIN; i++)
 		if (lb_ports_next(ports) == MIN + 64)
 			return;
@@ -86,7 +86,7 @@ static void only_free_ports_of_the_range_may_be_grafted(void **state)
 	assert_false(lb_ports_may_graft(ports, MIN));
 	/* Ports outside of the pool's range are ignored. */
 	lb_ports_take(ports, 80);
-	lb_ports_leave(ports, 65535);
+	lb_ports_release(ports, 65535);
 }
 
 static void backends_with_one_address_share_a_book(void **state)
@@ -133,7 +133,7 @@ static void *churn(void *arg)
 		assert_int_equal(lb_ports_open_from(port_pool, NULL, &addr, MIN, MAX, &p), 0);
 		more = lb_ports_hold(p);
 		lb_ports_take(p, MIN);
-		lb_ports_leave(p, MIN);
+		lb_ports_release(p, MIN);
 		lb_ports_close(&p);
 		assert_in_range(lb_ports_next(more), MIN, MAX);
 		lb_ports_close(&more);
@@ -209,7 +209,7 @@ static void each_own_address_has_all_ports_to_itself(void **state)
 	assert_int_equal(lb_ports_next(a), 0);
 	assert_in_range(lb_ports_next(b), MIN, MAX);
 	assert_true(lb_ports_may_graft(b, MIN));
-	lb_ports_leave(a, MIN + 3);
+	lb_ports_release(a, MIN + 3);
 	assert_int_equal(lb_ports_next(a), MIN + 3);
 }
 

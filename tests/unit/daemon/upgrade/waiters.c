@@ -53,7 +53,7 @@ static bool last_waiter_may_move(bool holder_ends)
 	may_move = lb_takeover_waiters_may_move(w, &sessions[WAITERS - 1]);
 
 	for (unsigned int i = 0; i < WAITERS; i++)
-		assert_int_equal(lb_rule_limit_leave(rule.limit, &sessions[i].waiter),
+		assert_int_equal(lb_rule_limit_dequeue(rule.limit, &sessions[i].waiter),
 				 holder_ends && !i);
 	lb_rule_limit_free(&rule.limit);
 	lb_wakeup_queue_fini(&wakeups);

@@ -51,7 +51,7 @@ static int enter(struct flow *f, const char *client, const char *backend, uint64
 static void leave(struct flow *f, uint64_t now)
 {
 
-	lb_bandwidth_limit_leave(&f->share, now);
+	lb_bandwidth_limit_release(&f->share, now);
 }
 
 static void connections_of_a_client_and_to_a_backend_share_their_buckets(void **state)

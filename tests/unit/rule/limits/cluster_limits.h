@@ -22,7 +22,7 @@ static inline void limits_changed(struct sim_node *n, uint64_t id, enum lb_membe
 	else if (e == LB_MEMBER_DIED)
 		lb_limits_silent(n->user, id);
 	else if (e == LB_MEMBER_WENT || e == LB_MEMBER_FORGOTTEN)
-		lb_limits_leave(n->user, id, sim_clock(n));
+		lb_limits_withdraw(n->user, id, sim_clock(n));
 }
 
 static inline void limits_say(void *arg, uint64_t id, const uint8_t *bytes, size_t len)

@@ -67,9 +67,9 @@ static void waiting_clients_come_first(void **state)
 	of_program = 0;
 	assert_false(lb_rule_limit_take(l));
 	assert_ptr_equal(lb_wakeup_queue_next(&wakeups), &w[0]);
-	assert_true(lb_rule_limit_leave(l, &w[0]));
+	assert_true(lb_rule_limit_dequeue(l, &w[0]));
 	assert_int_equal(lb_rule_limit_waiting(l), 1);
-	assert_false(lb_rule_limit_leave(l, &w[1]));
+	assert_false(lb_rule_limit_dequeue(l, &w[1]));
 	assert_false(entry.limit_queued);
 	lb_wakeup_queue_fini(&wakeups);
 }

@@ -125,7 +125,7 @@ static void rules_whose_clients_wait_take_turns(void **state)
 		lb_rule_limit_release(rules[2].limit);
 		assert_false(lb_rule_limit_take(rules[0].limit));
 		assert_ptr_equal(lb_wakeup_queue_next(&wakeups), &w[i]);
-		assert_true(lb_rule_limit_leave(rules[2 + i / 2].limit, &w[i]));
+		assert_true(lb_rule_limit_dequeue(rules[2 + i / 2].limit, &w[i]));
 	}
 	assert_false(rules[0].entry.limit_queued);
 }
@@ -150,7 +150,7 @@ static void a_reload_lowers_and_raises_the_limit(void **state)
 	assert_int_equal(lb_rule_limit_wait(rules[2].limit, &w, 1), 0);
 	config.shared_limits_count = 0;
 	assert_int_equal(lb_rule_limit_set(rules[0].limit, &config), 0);
-	assert_true(lb_rule_limit_leave(rules[2].limit, &w));
+	assert_true(lb_rule_limit_dequeue(rules[2].limit, &w));
 	assert_int_equal(rules[0].entry.limit, 0);
 }
 

@@ -92,7 +92,7 @@ static struct lb_graft *flow_of(uint32_t pair, uint64_t ms)
 	struct lb_graft *g = graft(pair);
 
 	/* The program has ports of its own. */
-	lb_ports_leave(fx.ports, lb_graft_port(g));
+	lb_ports_release(fx.ports, lb_graft_port(g));
 	g->accept_ns = fx.now_ns - ms * 1000000;
 	g->connect_us = 3000;
 	g->owner = LB_GRAFT_BY_PROGRAM;
@@ -515,7 +515,7 @@ static void a_client_in_the_queue_gets_the_slot_of_a_flow_that_has_ended(void **
 	record();
 	nat.ring->fn(nat.ring, EPOLLIN);
 	assert_int_equal(waiter.state, LB_WAITER_GRANTED);
-	lb_select_release(fx.rule.select, lb_select_leave(fx.rule.select, &waiter));
+	lb_select_release(fx.rule.select, lb_select_dequeue(fx.rule.select, &waiter));
 	lb_wakeup_queue_fini(&wakeups);
 }
 

@@ -98,7 +98,7 @@ static void on_end(struct lb_pair *p, enum lb_reason reason, bool clean)
 			(void)setsockopt(fd, SOL_SOCKET, SO_LINGER, &reset, sizeof(reset));
 		lb_watch_remove(p->env->loop, &p->leg[i].watch);
 		close(fd);
-		lb_tls_relay_leave(&p->leg[i]);
+		lb_tls_relay_release(&p->leg[i]);
 	}
 	p->carrier->stop(p);
 }

@@ -356,7 +356,7 @@ static void a_reset_that_is_taken_back_takes_the_slot_back(void **state)
 
 static unsigned int left_count;
 
-static void on_leave(struct lb_graft_slots *slots)
+static void on_release(struct lb_graft_slots *slots)
 {
 	left_count++;
 }
@@ -367,7 +367,7 @@ static void on_leave(struct lb_graft_slots *slots)
  */
 static void a_session_that_still_has_the_flow_loses_its_slots_at_once(void **state)
 {
-	struct lb_graft_slots slots = {.leave = on_leave};
+	struct lb_graft_slots slots = {.release = on_release};
 	struct lb_graft *g;
 
 	left_count = 0;
@@ -535,7 +535,7 @@ static void what_ended_while_no_daemon_ran_is_written_down(void **state)
 {
 	close_both_ways(graft(3));
 	/* The port allocator of the previous daemon is gone, too. */
-	lb_ports_leave(fx.ports, 20003);
+	lb_ports_release(fx.ports, 20003);
 	start();
 	/*
 	 * The flow is logged only when this daemon is sure to start. Otherwise the next daemon

@@ -126,7 +126,7 @@ static unsigned int routed_port(const struct lb_config *config, const char *name
 {
 	struct lb_client_hello hello = {.alpn = (const uint8_t *)"\2h2", .alpn_len = h2 ? 3 : 0};
 	const struct lb_addr client = {.sa.sa_family = AF_INET};
-	const struct lb_greeting greeting = {.client = &client, .hello = &hello};
+	const struct lb_preread greeting = {.client = &client, .hello = &hello};
 	struct lb_route_choice targets[32] = {}, own = {.rule = (const void *)config->rules};
 	const struct lb_route_choice *found = &own;
 	const struct lb_rule_config *route;

@@ -533,7 +533,7 @@ static void the_next_daemon_keeps_the_id_and_the_age(void **state)
 	lb_udp_pause(udp);
 	assert_int_equal(inherit(r), -EAGAIN);
 	assert_int_equal(udp->store.ops->forget(&udp->store, &copy), -EAGAIN);
-	lb_udp_leave(udp);
+	lb_udp_hand_over(udp);
 	lb_udp_free(&udp);
 	make_shard(true);
 	listen_with(fd);

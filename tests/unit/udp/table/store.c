@@ -82,7 +82,7 @@ static void serve(int dir_fd)
 
 static void take_over(void)
 {
-	lb_udp_store_leave(old, true);
+	lb_udp_store_release(old, true);
 	lb_udp_store_claim(next);
 	lb_udp_store_tidy(next);
 	lb_udp_store_close(&old);

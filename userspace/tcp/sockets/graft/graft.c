@@ -361,7 +361,8 @@ static void graft_leave(struct lb_pair *p)
 	for (unsigned int i = 0; i < 2; i++)
 		if (waiting[i])
 			(void)lb_graft_nudge_peer(lb_grafts_entry(p), i ^ 1);
-	lb_graft_conntrack_leave(p->env->grafts, p->graft.entry, lb_loop_now_ns(p->env->loop));
+	lb_graft_conntrack_sockets_closed(p->env->grafts, p->graft.entry,
+					  lb_loop_now_ns(p->env->loop));
 	p->left(p, lb_grafts_entry(p));
 }
 

@@ -20,7 +20,7 @@
 #define WINDOW_MIN          (256u * 1024u)
 #define WINDOW_MAX          (4u * 1024u * 1024u)
 #define WINDOW_SHORT_MEMORY (32u * 1024u) /* window while TCP is short of memory (S6) */
-#define WINDOWS_LEAVING     4u /* receive buffer in windows while verdicts are held up (leave.c) */
+#define WINDOWS_LEAVING     4u /* receive buffer in windows while verdicts are held up (exit.c) */
 #define WINDOW_FREE         (1 << 30)
 #define BUF_LOCK_RCVBUF     2 /* SOCK_RCVBUF_LOCK; <linux/socket.h> conflicts with libc's */
 #define LOOK_NS             1000000000ull

@@ -16,7 +16,7 @@
  *      still wait behind redirected ones of the other direction in the kernel's queue.
  *  S4  The daemon calls shutdown(2) or a clean close(2) for a sink only when the check of S1 finds
  *      it drained: either call silently drops what the psock still holds. Otherwise it sends a RST.
- *  S5  A socket leaves the map by close(2), or at a moment that leave.c brings about. splice(2)
+ *  S5  A socket leaves the map by close(2), or at a moment that exit.c brings about. splice(2)
  *      does not see passed bytes.
  *  S6  The kernel charges passed bytes to their socket without asking for memory, over every limit
  *      of net.ipv4.tcp_mem (sk_forced_mem_schedule, then skb_set_owner_r). So sk_forward_alloc may
@@ -63,7 +63,7 @@
 #include <sys/socket.h>
 
 #include "tcp/sockets/peer_reset.h"
-#include "tcp/sockets/sockmap/leave.h"
+#include "tcp/sockets/sockmap/exit.h"
 #include "tcp/sockets/sockmap/memory.h"
 #include "tcp/sockets/sockmap/slots.h"
 #include "tcp/sockets/throttle.h"

@@ -12,7 +12,7 @@
  */
 void lb_sockmap_ring_event(struct lb_carrier_env *env);
 
-/* --- for leave.c and memory.c ----------------------------------------------------------------- */
+/* --- for exit.c and memory.c ----------------------------------------------------------------- */
 
 /* The gate of direction <d>. The verdict program writes it under the source socket's lock. */
 static inline struct lb_gate *lb_sockmap_gate(const struct lb_pair *p, unsigned int d)

@@ -225,7 +225,8 @@ static bool check_repeat_ack(const struct lb_flow_checks *c, const struct lb_gra
 
 /*
  * Whether a flow that seems to be LB_GRAFT_LOST is so. Of many flows in a bad network, some lose
- * several repetitions in a row by chance. In a barred lane the cause is known without a burst.
+ * several repetitions in a row by chance. In a barred interface pair the cause is known without a
+ * burst.
  */
 static bool check_is_lost(struct lb_flow_checks *c, uint32_t entry)
 {

@@ -5,16 +5,16 @@
  *
  *  symptom                  probe                         consequence                  file
  *  a peer is silent         a byte that it already has    reset after three probes     keepalive.c
- *  nothing is acknowledged  both hosts answer the daemon  reset; the lane is barred    stall.c
- *  much data is repeated    large packets of the daemon   warning; the lane is barred  loss.c
- *  a key has left its map   a look-up                     reset; the lane is barred    check.c
+ *  nothing is acknowledged  both hosts answer the daemon  reset; the pair is barred    stall.c
+ *  much data is repeated    large packets of the daemon   warning; the pair is barred  loss.c
+ *  a key has left its map   a look-up                     reset; the pair is barred    check.c
  *  the program was away     keepalive after 3 s           reset if a peer is silent    check.c
  *  a route enters a tunnel  the same                      the same                     check.c
  *  a new route or filter    the next graft is a trial     the others wait in relay     trust.c
  *  one of the first three   the flow leaves XDP           the checks begin anew at TC  detour.c
  *  the numbers stand still  both peers tell theirs        the entry catches up         lag.c
  *
- * A lane is a pair of interfaces. While one is barred, `auto` makes no grafts there, and no flow
+ * While a pair of interfaces is barred, `auto` makes no grafts there, and no flow
  * begins on the path `nat`. The bar lasts a minute, or 16 for losses, and longer each time. Losses
  * count from a twentieth of the data, and can be compared only with D-SACK (RFC 2883).
  */

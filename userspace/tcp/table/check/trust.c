@@ -39,31 +39,31 @@ void lb_graft_trust_init(struct lb_graft_trust *t)
 	pthread_mutex_init(&t->lock, NULL);
 }
 
-static bool trust_is_lane_of(const struct lb_graft_lane *l, const struct lb_graft *g)
+static bool trust_is_pair_of(const struct lb_graft_iface_pair *pair, const struct lb_graft *g)
 {
-	return l->ifindex[0] == g->leg[0].ifindex && l->ifindex[1] == g->leg[1].ifindex &&
-	       l->ipv6 == !!(g->leg[0].fixed & LB_GRAFT_IPV6);
+	return pair->ifindex[0] == g->leg[0].ifindex && pair->ifindex[1] == g->leg[1].ifindex &&
+	       pair->ipv6 == !!(g->leg[0].fixed & LB_GRAFT_IPV6);
 }
 
 /*
- * The lane of <g>. When all lanes are in use, the oldest one is replaced, and its interfaces need a
- * new trial.
+ * The interface pair of <g>. When all interface pairs are in use, the oldest one is replaced, and
+ * its interfaces need a new trial.
  */
-static struct lb_graft_lane *trust_lane_of(struct lb_graft_trust *t, const struct lb_graft *g)
+static struct lb_graft_iface_pair *trust_pair_of(struct lb_graft_trust *t, const struct lb_graft *g)
 {
-	struct lb_graft_lane *oldest = &t->lanes[0];
+	struct lb_graft_iface_pair *oldest = &t->pairs[0];
 
-	for (unsigned int i = 0; i < LB_GRAFT_LANES; i++) {
-		struct lb_graft_lane *l = &t->lanes[i];
+	for (unsigned int i = 0; i < LB_GRAFT_IFACE_PAIRS; i++) {
+		struct lb_graft_iface_pair *pair = &t->pairs[i];
 
-		if (l->used && trust_is_lane_of(l, g))
-			return l;
-		if (!l->used || (oldest->used && l->since_ns < oldest->since_ns))
-			oldest = l;
-		if (!l->used)
+		if (pair->used && trust_is_pair_of(pair, g))
+			return pair;
+		if (!pair->used || (oldest->used && pair->since_ns < oldest->since_ns))
+			oldest = pair;
+		if (!pair->used)
 			break;
 	}
-	*oldest = (struct lb_graft_lane){
+	*oldest = (struct lb_graft_iface_pair){
 		.used = true,
 		.ipv6 = g->leg[0].fixed & LB_GRAFT_IPV6,
 		.ifindex = {g->leg[0].ifindex, g->leg[1].ifindex},
@@ -71,55 +71,56 @@ static struct lb_graft_lane *trust_lane_of(struct lb_graft_trust *t, const struc
 	return oldest;
 }
 
-static void trust_set(struct lb_graft_lane *l, int state, uint64_t now_ns)
+static void trust_set(struct lb_graft_iface_pair *pair, int state, uint64_t now_ns)
 {
 	if (state != LB_GRAFT_TRIAL)
-		l->crowd = l->crowd_left = 0;
-	l->state = state;
-	l->since_ns = now_ns;
+		pair->crowd = pair->crowd_left = 0;
+	pair->state = state;
+	pair->since_ns = now_ns;
 }
 
-static bool trust_is_barred(const struct lb_graft_lane *l, uint64_t now_ns)
+static bool trust_is_barred(const struct lb_graft_iface_pair *pair, uint64_t now_ns)
 {
-	uint64_t barred_ms = l->changed ? l->barred_ms / BARRED_CHANGED : l->barred_ms;
+	uint64_t barred_ms = pair->changed ? pair->barred_ms / BARRED_CHANGED : pair->barred_ms;
 
-	return l->state == LB_GRAFT_BARRED && now_ns < l->since_ns + barred_ms * 1000000;
+	return pair->state == LB_GRAFT_BARRED && now_ns < pair->since_ns + barred_ms * 1000000;
 }
 
 /* --- trials ----------------------------------------------------------------------------------- */
 
-static bool trust_is_on_trial(const struct lb_graft_lane *l, const struct lb_graft *g)
+static bool trust_is_on_trial(const struct lb_graft_iface_pair *pair, const struct lb_graft *g)
 {
-	return l->ports[0] == g->leg[0].sport && l->ports[1] == g->leg[1].dport;
+	return pair->ports[0] == g->leg[0].sport && pair->ports[1] == g->leg[1].dport;
 }
 
-static void trust_try(struct lb_graft_lane *l, uint32_t entry, const struct lb_graft *g,
+static void trust_try(struct lb_graft_iface_pair *pair, uint32_t entry, const struct lb_graft *g,
 		      uint64_t now_ns)
 {
-	trust_set(l, LB_GRAFT_TRIAL, now_ns);
-	l->entry = entry;
-	l->ports[0] = g->leg[0].sport;
-	l->ports[1] = g->leg[1].dport;
+	trust_set(pair, LB_GRAFT_TRIAL, now_ns);
+	pair->entry = entry;
+	pair->ports[0] = g->leg[0].sport;
+	pair->ports[1] = g->leg[1].dport;
 }
 
 /*
  * True when leg <i>'s peer has sent data since the trial began, and the other peer has acknowledged
  * it.
  */
-static bool trust_has_arrived(const struct lb_graft_lane *l, const struct lb_graft *g,
+static bool trust_has_arrived(const struct lb_graft_iface_pair *pair, const struct lb_graft *g,
 			      unsigned int i)
 {
 	uint32_t acked = __atomic_load_n(&g->leg[i ^ 1].ack_max, __ATOMIC_RELAXED);
 
-	return (int32_t)(acked - l->seq_end[i] - g->leg[i].seq_shift) > 0;
+	return (int32_t)(acked - pair->seq_end[i] - g->leg[i].seq_shift) > 0;
 }
 
 /* True when leg <i>'s peer has sent more than it may without a packet from the other one. */
-static bool trust_has_heard(const struct lb_graft_lane *l, const struct lb_graft *g, unsigned int i)
+static bool trust_has_heard(const struct lb_graft_iface_pair *pair, const struct lb_graft *g,
+			    unsigned int i)
 {
 	uint32_t sent = __atomic_load_n(&g->leg[i].seq_end, __ATOMIC_RELAXED);
 
-	return (int32_t)(sent + g->leg[i].seq_shift - l->edge[i ^ 1]) > 0;
+	return (int32_t)(sent + g->leg[i].seq_shift - pair->edge[i ^ 1]) > 0;
 }
 
 static bool trust_owes(const struct lb_graft *g)
@@ -128,21 +129,21 @@ static bool trust_owes(const struct lb_graft *g)
 }
 
 /* GO: the flow has passed the trial. WAIT: there is no result yet. STAY: there will be none. */
-static enum lb_graft_answer trust_decide(const struct lb_graft_lane *l, const struct lb_graft *g,
-					 uint64_t now_ns)
+static enum lb_graft_answer trust_decide(const struct lb_graft_iface_pair *pair,
+					 const struct lb_graft *g, uint64_t now_ns)
 {
 	uint32_t stage = __atomic_load_n(&g->stage, __ATOMIC_ACQUIRE);
-	uint64_t age = now_ns - l->since_ns;
+	uint64_t age = now_ns - pair->since_ns;
 	bool up, down;
 
-	if (stage == LB_GRAFT_FREE || !trust_is_on_trial(l, g) || age > TRIAL_NS)
+	if (stage == LB_GRAFT_FREE || !trust_is_on_trial(pair, g) || age > TRIAL_NS)
 		return LB_GRAFT_STAY;
 	if (stage == LB_GRAFT_PASS)
 		return age > SILENT_NS ? LB_GRAFT_STAY : LB_GRAFT_WAIT;
-	up = trust_has_arrived(l, g, LB_LEG_CLIENT);
-	down = trust_has_arrived(l, g, LB_LEG_BACKEND);
-	if ((up && (down || trust_has_heard(l, g, LB_LEG_CLIENT))) ||
-	    (down && trust_has_heard(l, g, LB_LEG_BACKEND)))
+	up = trust_has_arrived(pair, g, LB_LEG_CLIENT);
+	down = trust_has_arrived(pair, g, LB_LEG_BACKEND);
+	if ((up && (down || trust_has_heard(pair, g, LB_LEG_CLIENT))) ||
+	    (down && trust_has_heard(pair, g, LB_LEG_BACKEND)))
 		return LB_GRAFT_GO;
 	if (lb_graft_has_ended(g))
 		return LB_GRAFT_STAY;
@@ -154,33 +155,34 @@ static enum lb_graft_answer trust_decide(const struct lb_graft_lane *l, const st
 	return age > SILENT_NS ? LB_GRAFT_STAY : LB_GRAFT_WAIT;
 }
 
-static enum lb_graft_answer trust_ask_lane(struct lb_grafts *grafts, uint32_t entry,
+static enum lb_graft_answer trust_ask_pair(struct lb_grafts *grafts, uint32_t entry,
 					   uint64_t now_ns)
 {
 	const struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
-	struct lb_graft_lane *l = trust_lane_of(&grafts->trust, g);
+	struct lb_graft_iface_pair *pair = trust_pair_of(&grafts->trust, g);
 
-	if (l->state == LB_GRAFT_TRUSTED)
+	if (pair->state == LB_GRAFT_TRUSTED)
 		return LB_GRAFT_GO;
-	if (trust_is_barred(l, now_ns))
+	if (trust_is_barred(pair, now_ns))
 		return LB_GRAFT_STAY;
-	if (l->state == LB_GRAFT_TRIAL && l->entry != entry) {
-		switch (trust_decide(l, lb_graft_table_entry(grafts->table, l->entry), now_ns)) {
+	if (pair->state == LB_GRAFT_TRIAL && pair->entry != entry) {
+		switch (trust_decide(pair, lb_graft_table_entry(grafts->table, pair->entry),
+				     now_ns)) {
 		case LB_GRAFT_GO:
-			trust_set(l, LB_GRAFT_TRUSTED, now_ns);
+			trust_set(pair, LB_GRAFT_TRUSTED, now_ns);
 			return LB_GRAFT_GO;
 		case LB_GRAFT_WAIT:
-			if (!l->crowd_left)
+			if (!pair->crowd_left)
 				return LB_GRAFT_WAIT;
-			l->crowd_left--;
+			pair->crowd_left--;
 			return LB_GRAFT_GO;
 		case LB_GRAFT_STAY:
-			l->crowd = l->crowd < CROWD_MAX ? l->crowd * 2 + 1 : CROWD_MAX;
-			l->crowd_left = l->crowd;
+			pair->crowd = pair->crowd < CROWD_MAX ? pair->crowd * 2 + 1 : CROWD_MAX;
+			pair->crowd_left = pair->crowd;
 			break;
 		}
 	}
-	trust_try(l, entry, g, now_ns);
+	trust_try(pair, entry, g, now_ns);
 	return LB_GRAFT_GO;
 }
 
@@ -190,7 +192,7 @@ enum lb_graft_answer lb_graft_trust_ask(struct lb_grafts *grafts, uint32_t entry
 	enum lb_graft_answer ret;
 
 	pthread_mutex_lock(&t->lock);
-	ret = trust_ask_lane(grafts, entry, now_ns);
+	ret = trust_ask_pair(grafts, entry, now_ns);
 	pthread_mutex_unlock(&t->lock);
 	return ret;
 }
@@ -199,15 +201,15 @@ void lb_graft_trust_begin(struct lb_grafts *grafts, uint32_t entry, uint64_t now
 {
 	struct lb_graft_trust *t = &grafts->trust;
 	const struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
-	struct lb_graft_lane *l;
+	struct lb_graft_iface_pair *pair;
 
 	pthread_mutex_lock(&t->lock);
-	l = trust_lane_of(t, g);
-	if (l->state == LB_GRAFT_TRIAL && l->entry == entry) {
-		l->since_ns = now_ns;
+	pair = trust_pair_of(t, g);
+	if (pair->state == LB_GRAFT_TRIAL && pair->entry == entry) {
+		pair->since_ns = now_ns;
 		for (unsigned int i = 0; i < 2; i++) {
-			l->seq_end[i] = __atomic_load_n(&g->leg[i].seq_end, __ATOMIC_RELAXED);
-			l->edge[i] = __atomic_load_n(&g->leg[i].edge, __ATOMIC_RELAXED);
+			pair->seq_end[i] = __atomic_load_n(&g->leg[i].seq_end, __ATOMIC_RELAXED);
+			pair->edge[i] = __atomic_load_n(&g->leg[i].edge, __ATOMIC_RELAXED);
 		}
 	}
 	pthread_mutex_unlock(&t->lock);
@@ -222,26 +224,28 @@ static uint64_t trust_back_off_ms(uint64_t last_ms, uint64_t min_ms)
 }
 
 /*
- * Stops grafts in lane <l>. The time doubles, unless all went well since for as long as it lasted.
+ * Stops grafts in interface pair <pair>. The time doubles, unless all went well since for as long
+ * as it lasted.
  */
-static void trust_bar(struct lb_graft_lane *l, enum lb_graft_stall_cause cause, uint64_t now_ns)
+static void trust_bar(struct lb_graft_iface_pair *pair, enum lb_graft_stall_cause cause,
+		      uint64_t now_ns)
 {
 	uint64_t min_ms = cause == LB_GRAFT_LOSSY ? LOSSY_MIN_MS : BARRED_MIN_MS;
-	bool again = now_ns < l->barred_ns + 2 * l->barred_ms * 1000000;
+	bool again = now_ns < pair->barred_ns + 2 * pair->barred_ms * 1000000;
 
 	/* Flows that are stalled for the same reason count once. */
-	if (trust_is_barred(l, now_ns))
+	if (trust_is_barred(pair, now_ns))
 		return;
-	l->barred_ms = trust_back_off_ms(again ? l->barred_ms : 0, min_ms);
-	l->barred_ns = now_ns;
-	l->changed = false;
-	trust_set(l, LB_GRAFT_BARRED, now_ns);
+	pair->barred_ms = trust_back_off_ms(again ? pair->barred_ms : 0, min_ms);
+	pair->barred_ns = now_ns;
+	pair->changed = false;
+	trust_set(pair, LB_GRAFT_BARRED, now_ns);
 }
 
 bool lb_graft_trust_report(struct lb_graft_trust *t, const struct lb_graft *g,
 			   enum lb_graft_stall_cause cause, uint64_t now_ns, uint64_t *barred_s)
 {
-	struct lb_graft_lane *l;
+	struct lb_graft_iface_pair *pair;
 	/* The other causes may lie with one peer alone. */
 	bool bars = cause != LB_GRAFT_HOST_SILENT && cause != LB_GRAFT_UNFINISHED;
 	uint64_t *told_ns;
@@ -249,11 +253,11 @@ bool lb_graft_trust_report(struct lb_graft_trust *t, const struct lb_graft *g,
 
 	__atomic_fetch_add(&t->stalls[cause], 1, __ATOMIC_RELAXED);
 	pthread_mutex_lock(&t->lock);
-	l = trust_lane_of(t, g);
+	pair = trust_pair_of(t, g);
 	if (bars)
-		trust_bar(l, cause, now_ns);
-	*barred_s = bars ? l->barred_ms / 1000 : 0;
-	told_ns = &l->told_ns[bars + (cause != LB_GRAFT_HOST_SILENT)];
+		trust_bar(pair, cause, now_ns);
+	*barred_s = bars ? pair->barred_ms / 1000 : 0;
+	told_ns = &pair->told_ns[bars + (cause != LB_GRAFT_HOST_SILENT)];
 	warn = !*told_ns || now_ns >= *told_ns + WARN_NS;
 	if (warn)
 		*told_ns = now_ns;
@@ -264,16 +268,17 @@ bool lb_graft_trust_report(struct lb_graft_trust *t, const struct lb_graft *g,
 void lb_graft_trust_renew(struct lb_graft_trust *t, uint64_t now_ns)
 {
 	pthread_mutex_lock(&t->lock);
-	for (unsigned int i = 0; i < LB_GRAFT_LANES; i++) {
-		struct lb_graft_lane *l = &t->lanes[i];
+	for (unsigned int i = 0; i < LB_GRAFT_IFACE_PAIRS; i++) {
+		struct lb_graft_iface_pair *pair = &t->pairs[i];
 
-		if (l->state == LB_GRAFT_TRUSTED)
-			trust_set(l, LB_GRAFT_UNTRIED, now_ns);
+		if (pair->state == LB_GRAFT_TRUSTED)
+			trust_set(pair, LB_GRAFT_UNTRIED, now_ns);
 		/*
-		 * A lane that was barred just now is barred in spite of the change, or because of
-		 * it: it stays barred for the whole time.
+		 * An interface pair that was barred just now is barred in spite of the change, or
+		 * because of it: it stays barred for the whole time.
 		 */
-		l->changed |= l->state == LB_GRAFT_BARRED && now_ns > l->since_ns + TRIAL_NS;
+		pair->changed |=
+			pair->state == LB_GRAFT_BARRED && now_ns > pair->since_ns + TRIAL_NS;
 	}
 	pthread_mutex_unlock(&t->lock);
 }
@@ -283,9 +288,9 @@ bool lb_graft_trust_is_barred(struct lb_graft_trust *t, const struct lb_graft *g
 	bool barred = false;
 
 	pthread_mutex_lock(&t->lock);
-	for (unsigned int i = 0; i < LB_GRAFT_LANES; i++)
-		barred |= t->lanes[i].used && trust_is_lane_of(&t->lanes[i], g) &&
-			  trust_is_barred(&t->lanes[i], now_ns);
+	for (unsigned int i = 0; i < LB_GRAFT_IFACE_PAIRS; i++)
+		barred |= t->pairs[i].used && trust_is_pair_of(&t->pairs[i], g) &&
+			  trust_is_barred(&t->pairs[i], now_ns);
 	pthread_mutex_unlock(&t->lock);
 	return barred;
 }
@@ -295,8 +300,8 @@ uint32_t lb_graft_trust_barred(struct lb_graft_trust *t, uint64_t now_ns)
 	uint32_t n = 0;
 
 	pthread_mutex_lock(&t->lock);
-	for (unsigned int i = 0; i < LB_GRAFT_LANES; i++)
-		n += trust_is_barred(&t->lanes[i], now_ns);
+	for (unsigned int i = 0; i < LB_GRAFT_IFACE_PAIRS; i++)
+		n += trust_is_barred(&t->pairs[i], now_ns);
 	pthread_mutex_unlock(&t->lock);
 	return n;
 }

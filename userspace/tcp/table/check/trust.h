@@ -19,10 +19,10 @@
 
 struct lb_grafts;
 
-#define LB_GRAFT_LANES 64u
+#define LB_GRAFT_IFACE_PAIRS 64u
 
-/* A lane: two interfaces, and what is known of grafts between them. */
-struct lb_graft_lane {
+/* Two interfaces, and what is known of grafts between them. */
+struct lb_graft_iface_pair {
 	/* Towards the backend and towards the client; 0: that peer is on this host. */
 	uint32_t ifindex[2];
 	bool ipv6, used;
@@ -44,7 +44,7 @@ struct lb_graft_lane {
 
 struct lb_graft_trust {
 	pthread_mutex_t lock;
-	struct lb_graft_lane lanes[LB_GRAFT_LANES];
+	struct lb_graft_iface_pair pairs[LB_GRAFT_IFACE_PAIRS];
 	/* The path `nat` is barred as a whole. Its thread alone uses this part. */
 	struct {
 		uint64_t answered; /* the counts when a backend last answered, or at the last bar */
@@ -71,15 +71,16 @@ void lb_graft_trust_begin(struct lb_grafts *grafts, uint32_t entry, uint64_t now
  */
 bool lb_graft_trust_report(struct lb_graft_trust *t, const struct lb_graft *g,
 			   enum lb_graft_stall_cause cause, uint64_t now_ns, uint64_t *barred_s);
-/* Routes, interfaces, policies or filters have changed: every lane needs a new trial. */
+/* Routes, interfaces, policies or filters have changed: every interface pair needs a new trial. */
 void lb_graft_trust_renew(struct lb_graft_trust *t, uint64_t now_ns);
 /* Whether `auto` makes no grafts between the interfaces of <g> now. */
 bool lb_graft_trust_is_barred(struct lb_graft_trust *t, const struct lb_graft *g, uint64_t now_ns);
-/* Number of lanes in which `auto` makes no grafts now. */
+/* Number of interface pairs in which `auto` makes no grafts now. */
 uint32_t lb_graft_trust_barred(struct lb_graft_trust *t, uint64_t now_ns);
 /*
- * Whether the path `nat` must stay closed: a lane is barred, or several of its SYNs in a row had no
- * answer although a socket then got one. <answered> and <missed> count both kinds of SYNs so far.
+ * Whether the path `nat` must stay closed: an interface pair is barred, or several of its SYNs in a
+ * row had no answer although a socket then got one. <answered> and <missed> count both kinds of
+ * SYNs so far.
  */
 bool lb_graft_trust_bars_nat(struct lb_graft_trust *t, uint64_t answered, uint32_t missed,
 			     uint64_t now_ns);

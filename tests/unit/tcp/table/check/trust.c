@@ -58,7 +58,7 @@ static void pass(uint64_t ms)
 	fx.now_ns += ms * MS;
 }
 
-/* Tries the lane with <pair>, and the trial succeeds. A lane is a pair of interfaces. */
+/* Tries the interface pair with <pair>, and the trial succeeds. */
 static void try_well(uint32_t pair)
 {
 	assert_int_equal(ask(pair), LB_GRAFT_GO);
@@ -152,7 +152,10 @@ static void where_flows_hang_the_pause_doubles_up_to_a_limit(void **state)
 		assert_int_equal(ask(2), LB_GRAFT_STAY);
 		pass(1);
 	}
-	/* The lane has worked for longer than it was barred, so the next pause is short again. */
+	/*
+	 * The interface pair has worked for longer than it was barred, so the next pause is short
+	 * again.
+	 */
 	try_well(1);
 	pass(2 * 960 * 1000);
 	assert_int_equal(report(1, LB_GRAFT_LOST), 60);
@@ -209,7 +212,7 @@ static void interfaces_and_families_are_judged_pair_by_pair(void **state)
 static void of_more_pairs_than_there_is_room_for_the_oldest_is_tried_again(void **state)
 {
 	try_well(1);
-	for (uint32_t i = 0; i < LB_GRAFT_LANES; i++) {
+	for (uint32_t i = 0; i < LB_GRAFT_IFACE_PAIRS; i++) {
 		const uint32_t p = flow(10 + i, WAN, 100 + i);
 
 		pass(1);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See leave.h. Taking a living socket out of a sockmap loses the bytes that its psock holds. It
+ * See exit.h. Taking a living socket out of a sockmap loses the bytes that its psock holds. It
  * also loses the bytes of a verdict under way, which is about to put them there or finds no program
  * for them (sk_psock_drop, sk_psock_verdict_recv). So this file brings about a moment without
  * either:
@@ -22,7 +22,7 @@
  *
  * A flow that has lost a byte must never go on.
  */
-#include "tcp/sockets/sockmap/leave.h"
+#include "tcp/sockets/sockmap/exit.h"
 
 #include <errno.h>
 #include <limits.h>
@@ -37,7 +37,7 @@
 #include "tcp/sockets/sockmap/sockmap.h"
 #include "tcp/table/repair.h"
 
-#define LEAVE_NS (LB_SOCKMAP_LEAVE_MS * 1000000ull)
+#define LEAVE_NS (LB_SOCKMAP_EXIT_MS * 1000000ull)
 /*
  * Most bytes of one direction that are read into the daemon's memory here. One more read may
  * follow, and a handover record still has space for all of it.
@@ -50,7 +50,7 @@
 #define LOOKS      1000
 #define REST_LOOKS 32
 
-static void leave_set_lowat(const struct lb_pair *p, int bytes)
+static void exit_set_lowat(const struct lb_pair *p, int bytes)
 {
 	for (unsigned int i = 0; i < 2; i++)
 		(void)setsockopt(p->leg[i].watch.fd, SOL_SOCKET, SO_RCVLOWAT, &bytes,
@@ -59,10 +59,10 @@ static void leave_set_lowat(const struct lb_pair *p, int bytes)
 
 void lb_sockmap_check_queues(const struct lb_pair *p)
 {
-	leave_set_lowat(p, 1);
+	exit_set_lowat(p, 1);
 }
 
-static uint64_t leave_unread(const struct lb_pair *p, unsigned int d)
+static uint64_t exit_unread(const struct lb_pair *p, unsigned int d)
 {
 	return lb_sockmap_is_in_map(p, d) ? lb_sockmap_unread(p, d) : 0;
 }
@@ -71,7 +71,7 @@ static uint64_t leave_unread(const struct lb_pair *p, unsigned int d)
  * True when the held bytes include an urgent byte. Only the gate's count tells its position, and
  * relay does not have the gate.
  */
-static bool leave_holds_urgent(const struct lb_pair *p, unsigned int d)
+static bool exit_holds_urgent(const struct lb_pair *p, unsigned int d)
 {
 	const struct lb_gate *gate = lb_sockmap_gate(p, d);
 
@@ -79,20 +79,20 @@ static bool leave_holds_urgent(const struct lb_pair *p, unsigned int d)
 }
 
 /* L2 for direction <d>. When only leg 0 is in the map, nothing is ever redirected. */
-static bool leave_is_at_rest(struct lb_pair *p, unsigned int d)
+static bool exit_is_at_rest(struct lb_pair *p, unsigned int d)
 {
 	const struct lb_direction *dir = &p->dir[d];
 
 	if (dir->eof && !dir->shut)
 		return false;
-	return !leave_unread(p, d) && !leave_holds_urgent(p, d) && lb_sockmap_is_drained(p, d);
+	return !exit_unread(p, d) && !exit_holds_urgent(p, d) && lb_sockmap_is_drained(p, d);
 }
 
 /*
  * L3: true when all payload that leg <i> has received was carried or is still in its queue. When a
  * source has ended, all of its bytes have been read.
  */
-static bool leave_is_whole(const struct lb_pair *p, unsigned int i)
+static bool exit_is_whole(const struct lb_pair *p, unsigned int i)
 {
 	const struct lb_gate *gate = lb_sockmap_tables_gate(p->env->sockmap, p->sockmap.index + i);
 	const struct lb_direction *dir = &p->dir[i];
@@ -114,12 +114,12 @@ static bool leave_is_whole(const struct lb_pair *p, unsigned int i)
 }
 
 /* Reads bytes that were handed to userspace until at most <rest> are unread. 0 or -errno. */
-static int leave_take_in(struct lb_pair *p, uint32_t rest)
+static int exit_take_in(struct lb_pair *p, uint32_t rest)
 {
 	int err = 0;
 
 	for (unsigned int d = 0; d < 2 && !err; d++)
-		if (leave_unread(p, d) > rest)
+		if (exit_unread(p, d) > rest)
 			err = lb_sockmap_take_in(p, d, TAKE_IN_MAX, rest);
 	return err;
 }
@@ -130,69 +130,69 @@ static int leave_take_in(struct lb_pair *p, uint32_t rest)
  * reading makes the peer send more. So the window is shut while all but the last bytes are read;
  * one read takes those.
  */
-static int leave_begin(struct lb_pair *p)
+static int exit_begin(struct lb_pair *p)
 {
 	int err;
 
 	for (unsigned int i = 0; i < 2; i++)
-		if (leave_unread(p, i) > LB_SCRATCH_BYTES)
+		if (exit_unread(p, i) > LB_SCRATCH_BYTES)
 			lb_sockmap_memory_shut(p, i);
-	err = leave_take_in(p, LB_SCRATCH_BYTES);
+	err = exit_take_in(p, LB_SCRATCH_BYTES);
 	p->sockmap.leave_ns = lb_loop_now_ns(p->env->loop);
 	for (unsigned int i = 0; i < 2; i++)
 		(void)lb_sockmap_memory_steer(p, i);
-	leave_set_lowat(p, INT_MAX); /* the kernel reduces it to half of the receive buffer */
-	return err ? err : leave_take_in(p, 0);
+	exit_set_lowat(p, INT_MAX); /* the kernel reduces it to half of the receive buffer */
+	return err ? err : exit_take_in(p, 0);
 }
 
 /*
  * True when L2 is reached. Redirected bytes reach their sink within microseconds, once the kernel's
  * worker thread has had a processor.
  */
-static bool leave_comes_to_rest(struct lb_pair *p)
+static bool exit_comes_to_rest(struct lb_pair *p)
 {
 	for (int look = 0; look < REST_LOOKS; look++) {
-		if (leave_is_at_rest(p, 0) && leave_is_at_rest(p, 1))
+		if (exit_is_at_rest(p, 0) && exit_is_at_rest(p, 1))
 			return true;
-		if (leave_unread(p, 0) || leave_unread(p, 1))
+		if (exit_unread(p, 0) || exit_unread(p, 1))
 			break;
 		(void)sched_yield();
 	}
 	return false;
 }
 
-static void leave_stay(struct lb_pair *p)
+static void exit_stay(struct lb_pair *p)
 {
 	p->sockmap.leave_ns = 0;
 	for (unsigned int i = 0; i < 2; i++)
 		(void)lb_sockmap_memory_steer(p, i);
-	leave_set_lowat(p, 1);
+	exit_set_lowat(p, 1);
 }
 
 bool lb_sockmap_is_leaving(struct lb_pair *p)
 {
 	if (p->sockmap.leave_ns && lb_loop_now_ns(p->env->loop) - p->sockmap.leave_ns > LEAVE_NS)
-		leave_stay(p);
+		exit_stay(p);
 	return p->sockmap.leave_ns != 0;
 }
 
-int lb_sockmap_leave(struct lb_pair *p)
+int lb_sockmap_exit(struct lb_pair *p)
 {
-	int err = p->sockmap.leave_ns ? 0 : leave_begin(p);
+	int err = p->sockmap.leave_ns ? 0 : exit_begin(p);
 
-	if (err || !leave_comes_to_rest(p)) {
+	if (err || !exit_comes_to_rest(p)) {
 		/* The carrier handles a socket's error when it runs again. */
-		if (err || leave_unread(p, 0) || leave_unread(p, 1) || leave_holds_urgent(p, 0) ||
-		    leave_holds_urgent(p, 1))
-			leave_stay(p);
+		if (err || exit_unread(p, 0) || exit_unread(p, 1) || exit_holds_urgent(p, 0) ||
+		    exit_holds_urgent(p, 1))
+			exit_stay(p);
 		lb_carrier_again(p);
 		return -EAGAIN;
 	}
 	for (unsigned int i = 0; i < 2; i++)
 		if (lb_sockmap_is_in_map(p, i))
 			lb_sockmap_tables_remove(p->env->sockmap, p->sockmap.index + i);
-	if (leave_is_whole(p, 0) && leave_is_whole(p, 1) && leave_is_at_rest(p, 0) &&
-	    leave_is_at_rest(p, 1))
+	if (exit_is_whole(p, 0) && exit_is_whole(p, 1) && exit_is_at_rest(p, 0) &&
+	    exit_is_at_rest(p, 1))
 		return 0;
 	p->error = EIO;
 	p->end(p, LB_REASON_DRAINED, false);
@@ -225,6 +225,6 @@ void lb_sockmap_become_relay(struct lb_pair *p)
 		p->leg[i].readable = p->leg[i].writable = p->leg[i].ask_urgent = true;
 		lb_carrier_watch(p, i, LB_LEG_EVENTS);
 	}
-	leave_set_lowat(p, 1);
+	exit_set_lowat(p, 1);
 	lb_carrier_again(p);
 }
