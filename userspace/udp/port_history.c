@@ -6,6 +6,7 @@
 #include <stddef.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <sys/vfs.h>
 #include <unistd.h>
 
 #include "base/cleanup.h"
@@ -15,6 +16,8 @@
 /* With `source: client` each client is a pair. These are hashed to the other histories. */
 #define HISTORIES (HISTORIES_OWN + 128u)
 #define PAIRS     65536u
+/* The file leaves so much of its file system free. systemd refuses to reload below 16 MiB. */
+#define SPARE_BYTES (20u << 20)
 
 /* The next daemon reads this. Another layout needs another name for the file. */
 struct history_file {
@@ -26,6 +29,7 @@ struct history_file {
 };
 
 struct lb_udp_port_histories {
+	int fd;                                     /* borrowed */
 	struct history_file *file;                  /* <memory> if there is no file */
 	struct lb_udp_port_history each[HISTORIES]; /* <stamps> is NULL until the first use */
 	struct history_file memory;                 /* for what has no room in the file */
@@ -61,6 +65,7 @@ int lb_udp_port_histories_open(struct lb_udp_port_histories **ret, int fd, uint1
 
 	if (!all)
 		return -ENOMEM;
+	all->fd = fd;
 	all->file = history_map(fd) ?: &all->memory;
 	for (uint32_t i = 0; i < HISTORIES; i++)
 		all->each[i] = (struct lb_udp_port_history){
@@ -78,13 +83,22 @@ void lb_udp_port_histories_close(struct lb_udp_port_histories **pall)
 	free(all);
 }
 
+/* Other programs need /run too. A tmpfs without a limit has no blocks at all. */
+static bool history_has_room(int fd)
+{
+	struct statfs fs;
+
+	return fstatfs(fd, &fs) || !fs.f_blocks || fs.f_bavail * (size_t)fs.f_bsize >= SPARE_BYTES;
+}
+
 /* The ports of an earlier daemon's flows count as just left. Adopted flows take theirs again. */
 static void history_begin(struct lb_udp_port_histories *all, uint32_t index)
 {
 	struct lb_udp_port_history *h = &all->each[index];
 
 	h->stamps = all->file->stamps[index];
-	if (!history_allocate(h->stamps + h->min, h->stamps + h->max + 1))
+	if (!history_has_room(all->fd) ||
+	    !history_allocate(h->stamps + h->min, h->stamps + h->max + 1))
 		h->stamps = all->memory.stamps[index];
 	*h->now = (*h->now & ~LB_UDP_STAMP_TAKEN) ?: LB_UDP_STAMP_STEP;
 	for (uint32_t port = h->min; port <= h->max; port++)
