@@ -3,6 +3,7 @@
 kTLS: the kernel encrypts outgoing data where it can, and the daemon logs whether it does. On a
 kernel without kTLS most of these tests are skipped; `make vmtest-ktls` runs them all.
 """
+import array
 import json
 import re
 import socket
@@ -42,14 +43,16 @@ def ktls_connections(net):
 
 def sends(size):
     """A backend that sends <size> bytes; none of the 4-byte numbers in them occurs twice."""
+    data = stream(size)
+
     def serve_one(conn, stop):
         conn.recv(1)
-        conn.sendall(stream(size))
+        conn.sendall(data)
     return serve_one
 
 
 def stream(size):
-    return b"".join(n.to_bytes(4, "big") for n in range(size // 4))
+    return array.array("I", range(size // 4)).tobytes()
 
 
 def read_all(sock):
