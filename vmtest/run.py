@@ -65,6 +65,10 @@ DEVICES = "stacked_ or joined_"
 KTLS = ("test_ktls or (tls and not both and (what_a_client_sent or slow_reader or any_way_to_send "
         "or answer_comes)) or (tls_both and (half_closes_before or stalled_goes_on)) "
         "or (tls_cut and all_that) or (urgent and to_tls)")
+# For --short: one case each of kTLS, a VLAN and a bond, which CI's own kernel may lack.
+SHORT = ("encrypted_by_the_kernel_arrives_unchanged[3000000-1.3]", "[stacked_vlan-auto]",
+         "[stacked_bond-auto]")
+SHORT_FILES = "test_ktls.py test_same_hosts.py"  # an emulated pytest needs minutes to read all
 # On arm64: one stream in both directions on each forwarding path.
 ARM64 = "every_size_arrives_whole and both-1048576"
 # Time limit until the guest runs its first command. Under KVM it is 20 s, emulated it is 200 s.
@@ -323,9 +327,13 @@ def commands_for(options: argparse.Namespace) -> list[str]:
            *([] if options.k else [f"{e2e(XDP_HOSTS)} -- -vv {files}"])]
     if options.short:
         listed = int(os.environ.get("LB_LISTED_SKIPS") == "1")
+        # A case that is skipped, or no longer found, fails.
+        all_pass = f'1; END {{ exit $0 != "{len(SHORT)} passed, 0 failed, 0 skipped" }}'
         # Emulation is slow, and graft_descriptors loads one program over and over.
         return [f"LB_LISTED_SKIPS={listed} LB_HISTORIES=400 LB_CASES=1000 "
-                "scripts/test --bpf --built -k 'not graft_descriptors'"]
+                "scripts/test --bpf --built -k 'not graft_descriptors'",
+                f"scripts/test --e2e --built -k '{' or '.join(SHORT)}' -- "
+                f"-o 'python_files={SHORT_FILES}' | awk '{all_pass}'"]
     if options.ktls:
         return [e2e(KTLS)]
     if options.xdp:
@@ -345,7 +353,8 @@ def parse_options() -> argparse.Namespace:
                         help="kernel to test; default: all of them")
     parser.add_argument("-k", metavar="EXPR", help=f"end-to-end tests to run, as in pytest [{E2E}]")
     parser.add_argument("--short", action="store_true",
-                        help="run most BPF tests, on the oldest kernel with one processor")
+                        help="run most BPF tests and one case each of kTLS, VLANs and bonds, on "
+                        "the oldest kernel with one processor")
     parser.add_argument("--ktls", action="store_true",
                         help="run only the end-to-end tests of kTLS, on one processor")
     parser.add_argument("--xdp", action="store_true",
