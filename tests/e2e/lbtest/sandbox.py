@@ -21,7 +21,7 @@ _numbers = itertools.count()
 _OWN_INSTANCE = """#!/bin/sh
 case " $* " in
 *' --instance '*) exec {program} "$@" ;;
-*) exec {program} "$@" --instance {instance} ;;
+*) exec {program} --instance {instance} "$@" ;;
 esac
 """
 # The names of the certificates in the guide.
