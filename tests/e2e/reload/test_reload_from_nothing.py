@@ -90,7 +90,8 @@ def test_late_rules_take_the_paths_that_they_take_after_a_start(net, folder, dae
     d = daemon({"rules": rules if by == "start" else [FIRST]}, wrap=wrap)
     if wrap:
         let_in(d, folder)
-    with d, contextlib.ExitStack() as stack:
+    # The addresses outlast the daemon. Without them, its last sockets could not finish closing.
+    with contextlib.ExitStack() as addresses, d, contextlib.ExitStack() as stack:
         # The first UDP rule is one that the kernel cannot forward.
         if by == "reload":
             for step in [FIRST, rules[-1]], rules:
@@ -98,7 +99,7 @@ def test_late_rules_take_the_paths_that_they_take_after_a_start(net, folder, dae
                 d.ctl("reload")
         for addr in LATE.values():
             net.ip(LB, f"addr add {addr} dev lo scope host")
-            stack.callback(net.ip, LB, f"addr del {addr} dev lo")
+            addresses.callback(net.ip, LB, f"addr del {addr} dev lo")
         for case in CASES:
             wait_path(net, d, case, stack)
         # The kernel drops the SYN of a denied client. The daemon would accept it first.
