@@ -36,6 +36,11 @@ def releases(*having, without=None):
     return pytest.mark.parametrize("release", chosen)
 
 
+def has_feature(release, feature):
+    return any(version.values == (release,) and feature in features
+               for version, features in _versions())
+
+
 def with_version(d, program):
     """Lets <d> run <program> from its next start on."""
     d.command = [program if isinstance(word, Path) and word.name in ("layer4-lb", PROGRAM.name)

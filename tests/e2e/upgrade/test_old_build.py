@@ -19,7 +19,7 @@ from lbtest.process import wait_until
 from lbtest.reloading import Flow, config, echo, one, wait_carried  # echo is a fixture
 from lbtest.shipped import flow_on_nat
 from lbtest.takeover import successor, wait_ended
-from lbtest.versions import releases, with_version
+from lbtest.versions import has_feature, releases, with_version
 
 FLOWS = 8
 
@@ -207,11 +207,14 @@ def change_version(family, d, old, killed):
 @pytest.mark.parametrize("firewall", [False, True], ids=["bare", "firewall"])
 @pytest.mark.parametrize("killed", [False, True], ids=["upgrade", "kill"])
 def test_flows_in_the_kernel_live_through_this_version_and_back(net, family, echo, killed,
-                                                                firewall):
+                                                                firewall, release):
     """The older version has flows on nat where it can, and grafts all others."""
     with net.nft(LB, FIREWALL) if firewall else contextlib.nullcontext():
         d = family(True, "auto", "graft")
-        flows = {c: [Flow(net, n) for _ in range(FLOWS)] for n, c in enumerate(("auto", "graft"))}
+        # The flow that earns the lease may keep its sockets for good (`why=window`).
+        waits = has_feature(release, "window_wait")
+        flows = {"auto": [flow_on_nat(net, d) if waits else Flow(net) for _ in range(FLOWS)],
+                 "graft": [Flow(net, 1) for _ in range(FLOWS)]}
         for f in flows["auto"]:
             for _ in range(100):  # `auto` grafts only flows that are busy
                 f.exchange()
