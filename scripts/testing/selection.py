@@ -15,7 +15,7 @@ from . import costs, thinning
 from .children import ROOT
 
 CORE = ROOT / "tests/core.txt"
-GROUP_SECONDS = 40
+GROUP_SECONDS = 60
 # All tests of such a folder share a server that is slow to start, so they form one group.
 WHOLE_FOLDERS = ("kube",)
 
