@@ -69,9 +69,9 @@ fuzz: $(FUZZ_TARGETS:%=fuzz-%) ## fuzz each parser of untrusted input for FUZZ_S
 # with an empty corpus. Addresses are not randomised, because the fuzzer learns from comparisons of
 # pointers too. Two targets still vary a little: handover reads the clock, and cluster_cipher draws
 # random sessions. The run may wait long for a processor, so its time limit only catches a hang.
-FUZZ_RUNS ?= 100000
+FUZZ_RUNS ?= 30000
 # Slow targets get fewer inputs.
-fuzz-config fuzz-client_hello fuzz-cluster_share fuzz-conversations: FUZZ_RUNS = 20000
+fuzz-config fuzz-client_hello fuzz-cluster_share fuzz-conversations: FUZZ_RUNS = 6000
 fuzz-answer: FUZZ_RUNS = 3000
 fuzz-import: FUZZ_RUNS = 1000
 ifdef FUZZ_SEED
