@@ -310,7 +310,7 @@ def test_an_old_daemon_that_keeps_tls_flows_delays_no_start_and_ends_with_a_stop
 
 def test_a_service_that_ran_as_root_keeps_root_until_its_override_is_removed(host, event):
     # The first package had no user, and its daemon was in /usr/bin.
-    host.sh(r"""dpkg-deb -R /mnt/released.deb /tmp/first; cd /tmp/first
+    host.sh(r"""dpkg-deb -R /mnt/3ffbbdd0.deb /tmp/first; cd /tmp/first
         sed -i 's/^Version: .*/Version: 0.1.0/' DEBIAN/control
         mv usr/sbin/layer4-lb usr/bin/
         rm -rf DEBIAN/{preinst,postinst,md5sums} usr/sbin usr/lib/sysusers.d
