@@ -105,7 +105,7 @@ def test_all_keeps_the_products_and_a_group_stays_in_one_process(run):
     said = run("all", "-n", "2", "--dist", "loadgroup")
     ran = re.findall(r"\[(gw\d)\] .* PASSED \S+@(\d+)", said)
     assert len(ran) == 45
-    assert len(set(ran)) == len({group for _, group in ran}) == 3
+    assert len(set(ran)) == len({group for _, group in ran}) == 2
 
 
 def test_make_test_can_collect_without_the_packages_of_other_tests():
