@@ -388,7 +388,8 @@ static int reload_load(struct lb_service *s, const struct lb_config_origin *orig
 	err = err ?: lb_sources_check(p.fresh);
 	if (err)
 		return err;
-	err = LB_PARTS_TRY(s, prepare, p.fresh) ?: reload_prepare(&p);
+	err = LB_PARTS_TRY(s, prepare, p.fresh);
+	err = err ?: reload_prepare(&p);
 	if (err) {
 		reload_abandon(&p);
 		return err;

@@ -72,7 +72,7 @@ static int passing_get_pin(int dir_fd, const char *name)
 static bool passing_has_our_abi(int fd)
 {
 	const struct bpf_map_info info = lb_map_info(fd);
-	struct lb_passing_state state;
+	struct lb_passing_state state = {0};
 
 	return info.type == BPF_MAP_TYPE_ARRAY && info.value_size == sizeof(state) &&
 	       !bpf_map_lookup_elem(fd, &(uint32_t){0}, &state) && state.abi == LB_PASSING_ABI;
