@@ -91,7 +91,8 @@ def test_late_rules_take_the_paths_that_they_take_after_a_start(net, folder, dae
     if wrap:
         let_in(d, folder)
     # The addresses outlast the daemon. Without them, its last sockets could not finish closing.
-    with contextlib.ExitStack() as addresses, d, contextlib.ExitStack() as stack:
+    addresses = contextlib.ExitStack()
+    with addresses, d, contextlib.ExitStack() as stack:
         # The first UDP rule is one that the kernel cannot forward.
         if by == "reload":
             for step in [FIRST, rules[-1]], rules:
