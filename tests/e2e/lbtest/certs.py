@@ -37,12 +37,20 @@ class Pair:
         return {"cert": str(self.cert), "key": str(self.key)}
 
 
-def new_key(path, kind="ec"):
-    options = {"ec": ["EC", "-pkeyopt", "ec_paramgen_curve:P-256"],
-               "p521": ["EC", "-pkeyopt", "ec_paramgen_curve:P-521"],
-               "rsa": ["RSA", "-pkeyopt", "rsa_keygen_bits:2048"], "ed25519": ["ED25519"]}[kind]
-    run("openssl", "genpkey", "-algorithm", *options, "-out", path, seconds=120)
+_KINDS = {"ec": ["EC", "-pkeyopt", "ec_paramgen_curve:P-256"],
+          "p521": ["EC", "-pkeyopt", "ec_paramgen_curve:P-521"],
+          "rsa": ["RSA", "-pkeyopt", "rsa_keygen_bits:2048"], "ed25519": ["ED25519"]}
+
+
+def new_key(path):
+    run("openssl", "genpkey", "-algorithm", *_KINDS["ec"], "-out", path)
     return path
+
+
+def _request(key, subject, *options, kind="ec"):
+    """Writes a new key to the file <key>, and runs `openssl req` with it."""
+    run("openssl", "req", "-newkey", *_KINDS[kind], "-noenc", "-keyout", key, "-subj", subject,
+        *options, seconds=120)
 
 
 class Authority:
@@ -55,17 +63,16 @@ class Authority:
         (self.folder / "index.txt").touch()
         self.config_file = self.folder / "ca.cnf"
         self.config_file.write_text(_CONFIG.format(folder=self.folder))
-        new_key(self.key)
         limits = ["basicConstraints=critical,CA:TRUE", "keyUsage=critical,keyCertSign,cRLSign"]
         if issuer:
             issuer.sign_authority(self, name, limits, end)
         else:
-            run("openssl", "req", "-x509", "-new", "-key", self.key, "-subj", f"/CN={name}",
-                "-days", 3650, "-addext", limits[0], "-addext", limits[1], "-out", self.cert)
+            _request(self.key, f"/CN={name}", "-x509", "-days", 3650, "-addext", limits[0],
+                     "-addext", limits[1], "-out", self.cert)
 
     def sign_authority(self, other, name, limits, end=None):
         request, extensions = other.folder / "ca.csr", other.folder / "ca.ext"
-        run("openssl", "req", "-new", "-key", other.key, "-subj", f"/CN={name}", "-out", request)
+        _request(other.key, f"/CN={name}", "-out", request)
         extensions.write_text("\n".join(limits) + "\n")
         run("openssl", "ca", "-batch", "-notext", "-config", self.config_file, "-keyfile", self.key,
             "-cert", self.cert, "-in", request, "-extfile", extensions, "-out", other.cert,
@@ -80,9 +87,7 @@ class Authority:
         number = next(_numbers)
         cert, key, request, extensions = (self.folder / f"{number}.{suffix}"
                                           for suffix in ("pem", "key", "csr", "ext"))
-        new_key(key, kind)
-        run("openssl", "req", "-new", "-key", key, "-subj",
-            subject or f"/CN={cn or (names or ('x',))[0]}", "-out", request)
+        _request(key, subject or f"/CN={cn or (names or ('x',))[0]}", "-out", request, kind=kind)
         text = f"basicConstraints=critical,CA:FALSE\nextendedKeyUsage={usage}\n{more}\n"
         if names:
             text += "subjectAltName=" + ",".join(

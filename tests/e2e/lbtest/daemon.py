@@ -87,6 +87,7 @@ class Daemon:
         self.process = None
         self.pid = None
         self.starts = 0
+        self.cleaned = False  # nothing of the last start is left in the kernel
         self.settled = 0  # flows of open exchanges that are on their carrier, see lane.py
 
     def configure(self, config):
@@ -105,6 +106,7 @@ class Daemon:
         """Starts the process and returns at once."""
         self.held = {}
         self.settled = 0
+        self.cleaned = False
         name = f"{self.name}.{self.starts}"
         self.starts += 1
         self.process = self.net.start(LB, name, self.command, self.folder)
@@ -129,7 +131,7 @@ class Daemon:
             assert self.process.alive(), \
                 f"ended with {self.process.popen.returncode} before ready:\n{self.log}"
             return re.search(r'^(\S+ info +)?ready\b|"message":"ready\b', self.log, re.M)
-        wait_until(ready, seconds, lambda: f"the daemon is ready\n{self.log}", every=0.03)
+        wait_until(ready, seconds, lambda: f"the daemon is ready\n{self.log}", every=0.05)
 
     def stop(self, seconds=10):
         """Sends SIGTERM. Fails unless the daemon ends well and leaves nothing behind."""
@@ -155,7 +157,8 @@ class Daemon:
         """Kills the process and removes all that it left in the kernel: the cleanup of any test."""
         if self.process:
             self.process.kill()
-            self.unload()
+            if not self.cleaned:
+                self.unload()
             machine.remove_instance(self.instance)
         self.forget()
 
@@ -206,6 +209,7 @@ class Daemon:
                    every=0.1)
         left = self.pins()
         assert not left, f"pins left behind: {left}"
+        self.cleaned = True
 
     def rss_without_log(self):
         """Resident bytes, less the part of the access log's rings that lines have used so far."""

@@ -5,7 +5,6 @@ names contain the process id of the test run, so that parallel runs do not colli
 removes the namespaces of one that was killed.
 """
 import contextlib
-import ctypes
 import errno
 import fcntl
 import json
@@ -17,13 +16,11 @@ import struct
 import threading
 from pathlib import Path
 
-from .process import Process, run, wait_until
+from .process import Process, enter, run, wait_until
 
-_libc = ctypes.CDLL(None, use_errno=True)
-_CLONE_NEWNET = 0x40000000
 _SIOCSIFFLAGS, _IFF_UP = 0x8914, 1
 _TCPI_BYTES_ACKED = 120  # its offset in struct tcp_info
-_NETLINK_NETFILTER, _CT_DELETE, _NLM_F_REQUEST = 12, 0x102, 1
+_NETLINK_NETFILTER, _CT_DELETE, _RTM_GETLINK, _NLM_F_REQUEST = 12, 0x102, 18, 1
 
 CLIENT, LB, BACKEND = "client", "lb", "backend"
 DEVICES = ((CLIENT, "eth0"), (LB, "lb0"), (LB, "lb1"), (BACKEND, "eth0"))
@@ -50,21 +47,26 @@ def _set_up_host():
         Path("/proc/sys/net", key).write_text(value)
 
 
+def report_carriers():
+    """
+    Asks for each link of this thread's namespace. The kernel then reports its carrier now, and not
+    up to a second later (linkwatch_sync_dev).
+    """
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as s:
+        for index, _ in socket.if_nameindex():
+            s.send(struct.pack("=IHHII4xi8x", 32, _RTM_GETLINK, _NLM_F_REQUEST, 0, 0, index))
+
+
 def _has_ipv6():
     """
     Whether each IPv6 address of this thread's namespace works. Even with `nodad`, a worker of the
     kernel adds its local route later (addrconf_dad_work). It also adds the link-local addresses.
     """
+    report_carriers()
     routes = Path("/proc/thread-self/net/ipv6_route").read_text()
     own = [line.split() for line in Path("/proc/thread-self/net/if_inet6").read_text().splitlines()]
     linked = {device for address, *_, device in own if address.startswith("fe80")} | {"lo"}
     return all(f"{address} 80 " in routes and device in linked for address, *_, device in own)
-
-
-def enter(namespace):
-    """Moves this thread into the network namespace of an open file."""
-    if _libc.setns(namespace.fileno(), _CLONE_NEWNET):
-        raise OSError(ctypes.get_errno(), "setns")
 
 
 def remove_stale():
@@ -108,18 +110,18 @@ class Net:
         self.names = {side: f"{PREFIX}{os.getpid()}{tag}{side[0]}"
                       for side in (CLIENT, LB, BACKEND)}
         try:
-            for side in (CLIENT, LB, BACKEND):
-                self.add_host(side)
+            self.add_host(CLIENT, LB, BACKEND)
             self._lay_out()
         except BaseException:
             self.close()
             raise
 
-    def add_host(self, side):
-        """Adds a namespace. No two sides may begin with the same letter."""
-        name = self.names.setdefault(side, self.names[LB][:-1] + side[0])
-        run("ip", "netns", "add", name)
-        self.call(side, _set_up_host)
+    def add_host(self, *sides):
+        """Adds a namespace for each side. No two sides may begin with the same letter."""
+        names = [self.names.setdefault(side, self.names[LB][:-1] + side[0]) for side in sides]
+        run("ip", "-batch", "-", stdin="".join(f"netns add {name}\n" for name in names))
+        for side in sides:
+            self.call(side, _set_up_host)
 
     def _lay_out(self):
         self._join(CLIENT, 0)
@@ -149,8 +151,8 @@ class Net:
     def ip(self, side, text, *more):
         """Runs commands of `ip`. Only a single command may have options."""
         if more:
-            return self.call(side, lambda: run("ip", "-batch", "-", stdin="\n".join((text, *more))))
-        return self.call(side, run, "ip", *text.split())
+            return run(*self.inside(side), "ip", "-batch", "-", stdin="\n".join((text, *more)))
+        return run(*self.inside(side), "ip", *text.split())
 
     def inside(self, side):
         """The command prefix for a namespace. Not `ip netns exec`: that hides /sys/fs/bpf."""

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 """Child processes that end with the tests, and waits with a time limit."""
 import contextlib
+import ctypes
 import os
 import signal
 import subprocess
@@ -19,13 +20,18 @@ _DIE_WITH_PARENT = ["/usr/bin/setpriv", "--pdeathsig=KILL", "--"]
 # These programs end by themselves at once, so they save the start of setpriv.
 _BRIEF = {"bpftool", "conntrack", "ethtool", "ip", "lbctl", "nft", "ss", "sysctl", "tc"}
 
+_libc = ctypes.CDLL(None, use_errno=True)
+_CLONE_NEWNET = 0x40000000
 
-def wait_until(condition, seconds, what, every=0.01):
+
+def wait_until(condition, seconds, what, every=None):
     """
     Waits until condition() is true and returns its value. After <seconds>, raises an AssertionError
-    that says <what> did not happen: a text, or a function that returns one.
+    that says <what> did not happen: a text, or a function that returns one. Unless <every> names
+    the pause between two calls, it grows from 10 ms to 50 ms within the first second.
     """
-    end = time.monotonic() + seconds * PATIENCE
+    began = time.monotonic()
+    end = began + seconds * PATIENCE
     while True:
         # condition() itself may take long: the last call begins after the time is over.
         late = time.monotonic() > end
@@ -35,16 +41,39 @@ def wait_until(condition, seconds, what, every=0.01):
         if late:
             told = what() if callable(what) else what
             raise AssertionError(f"not within {seconds * PATIENCE} s: {told}")
-        time.sleep(every)
+        growing = min(max(0.01, (time.monotonic() - began) / 20), 0.05)
+        time.sleep(growing if every is None else every)
+
+
+def enter(namespace):
+    """Moves this thread into the network namespace of an open file."""
+    if _libc.setns(namespace.fileno(), _CLONE_NEWNET):
+        raise OSError(ctypes.get_errno(), "setns")
+
+
+def _start(words, awaited=False, **options):
+    """Starts a command. If it begins with `nsenter --net=FILE --`, this thread does that part."""
+    with contextlib.ExitStack() as stack:
+        if words[:3:2] == ["nsenter", "--"] and words[1].startswith("--net="):
+            with contextlib.suppress(FileNotFoundError), open(words[1][6:], "rb") as namespace:
+                stack.callback(enter, stack.enter_context(open("/proc/thread-self/ns/net", "rb")))
+                enter(namespace)
+                words = words[3:]
+        brief = awaited and os.path.basename(words[0]) in _BRIEF
+        return subprocess.Popen(words if brief else _DIE_WITH_PARENT + words, **options)
 
 
 def run(*command, check=True, seconds=20, stdin=None):
     """Runs a command to its end. Returns the CompletedProcess, with output as text."""
     words = [str(word) for word in command]
-    program = words[3] if words[:3:2] == ["nsenter", "--"] else words[0]
-    prefix = [] if os.path.basename(program) in _BRIEF else _DIE_WITH_PARENT
-    done = subprocess.run(prefix + words, input=stdin, capture_output=True, text=True,
-                          errors="replace", timeout=seconds * PATIENCE, check=False)
+    with _start(words, awaited=True, stdin=None if stdin is None else subprocess.PIPE, text=True,
+                stdout=subprocess.PIPE, stderr=subprocess.PIPE, errors="replace") as child:
+        try:
+            output = child.communicate(stdin, seconds * PATIENCE)
+        except BaseException:
+            child.kill()
+            raise
+    done = subprocess.CompletedProcess(words, child.returncode, *output)
     if check and done.returncode:
         raise AssertionError(f"{' '.join(words)}: exit code {done.returncode}\n"
                              f"{done.stdout}{done.stderr}")
@@ -70,8 +99,8 @@ class Process:
         self.out_path = Path(folder) / f"{name}.out"
         self.err_path = Path(folder) / f"{name}.err"
         with open(self.out_path, "wb") as out, open(self.err_path, "wb") as err:
-            self.popen = subprocess.Popen(_DIE_WITH_PARENT + self.command, stdin=subprocess.PIPE,
-                                          stdout=out, stderr=err, env=env)
+            self.popen = _start(self.command, stdin=subprocess.PIPE, stdout=out, stderr=err,
+                                env=env)
 
     @property
     def pid(self):

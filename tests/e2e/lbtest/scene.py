@@ -362,6 +362,7 @@ class Scene:
             with contextlib.suppress(ProcessLookupError):
                 signal.pidfd_send_signal(self.successor, signal.SIGKILL)
             os.close(self.successor)
+        self.daemon.cleaned = True  # its filters and routes end with the namespaces
         self.daemon.kill()
 
     def flow_of(self, client: Client) -> dict[str, Any]:

@@ -2,7 +2,7 @@
 """Waits for work of the daemon that leaves no trace, such as following a change of its host."""
 import time
 
-from .net import LB, Net
+from .net import LB, Net, report_carriers
 from .process import run, thread_states, wait_until
 
 # SETTLE_MS of userspace/tcp/nat/nat.c, and what a timer may be late on a busy virtual machine.
@@ -31,9 +31,8 @@ def skip_address_detection(net: Net) -> None:
     Makes the load balancer's link-local addresses valid now. Duplicate address detection would do
     so a second or two later, and that change of the host would end all leases of the path nat.
     """
+    net.call(LB, report_carriers)
     run(*net.inside(LB), "sh", "-ec", """
-        # Asking for one link makes the kernel report its carrier now (linkwatch_sync_dev).
-        ip -br link | sed 's/[@ ].*//; s/^/link show dev /' | ip -batch -
         for key in /proc/sys/net/ipv6/conf/*/accept_dad; do echo 0 >$key; done
         ip -o -6 addr show scope link tentative | while read -r _ device _ address _; do
             echo addr del $address dev $device; echo addr add $address dev $device nodad

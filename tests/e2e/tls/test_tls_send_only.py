@@ -19,7 +19,7 @@ from lbtest.process import run, wait_until
 from lbtest.reloading import reload
 from lbtest.tls_rule import AT, BACK, LISTEN, ca, pair, ping, serve, start  # fixtures, too
 
-STREAM = b"".join(n.to_bytes(4, "big") for n in range(3 << 18))  # 3 MiB
+STREAM = struct.pack(f">{3 << 18}I", *range(3 << 18))  # 3 MiB
 ABORTS = struct.pack("ii", 1, 0)
 
 

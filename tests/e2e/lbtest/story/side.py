@@ -14,8 +14,8 @@ from pathlib import Path
 from .. import hello
 from ..compared import WAIT, start_original
 from ..daemon import Daemon
-from ..net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR, Net, enter
-from ..process import wait_until
+from ..net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR, Net
+from ..process import enter, wait_until
 from .plan import CLIENTS, SERVERS
 from .servers import Server
 from .wire import PADDING, QUESTION, Wire
