@@ -39,6 +39,8 @@ static int make_hello(void)
 	SSL *ssl = SSL_new(ctx);
 	BIO *out = BIO_new(BIO_s_mem());
 
+	/* The host may prefer P-384, which would cost the server far more than its RSA key. */
+	SSL_set1_groups_list(ssl, "X25519");
 	SSL_set_bio(ssl, BIO_new(BIO_s_mem()), out);
 	SSL_connect(ssl);
 	hello_len = BIO_read(out, hello, sizeof(hello));

@@ -35,6 +35,15 @@ def client_context(ca=None, cert=None, alpn=(), version=None, ciphers=None, veri
     return context
 
 
+def cheap(context):
+    """
+    Lets a client of many handshakes offer only P-256. Its host may prefer P-384, which costs each
+    side ten times as much.
+    """
+    context.set_ecdh_curve("prime256v1")
+    return context
+
+
 def connect(net, address, context, name="app.example", session=None, says=b"", side=CLIENT,
             seconds=5):
     """A client after its TLS handshake. <says>: plain bytes that it sends before."""
