@@ -13,6 +13,7 @@ from .net import BACKEND_ADDR, LB_ADDR
 from .process import wait_until
 
 LISTEN, BACK = 7340, 8340
+_OUTCOME = r"reload: \S+ is (not )?in force.*\n"
 
 
 def addr(i=0):
@@ -30,21 +31,27 @@ def config(*rules, **top):
 
 def outcomes(d):
     """How many reloads have succeeded or failed so far."""
-    return d.count_log(r"reload: \S+ is (not )?in force")
+    return d.count_log(_OUTCOME)
 
 
 def reload(d, new=None, good=True):
     """
     Sends SIGHUP, after writing the configuration <new> if there is one. Fails unless the reload
-    succeeds, or fails if not <good>.
+    succeeds, or fails if not <good>. Returns what the daemon has logged since the signal.
     """
     if new is not None:
         d.configure(new)
-    before = outcomes(d)
-    d.process.signal(signal.SIGHUP)
-    wait_until(lambda: outcomes(d) > before, 10, "it has been read", every=0.002)
-    last = re.findall(r"reload: \S+ is (not )?in force", d.log)[-1]
-    assert (last == "") == good, d.log[-2000:]
+    with d.process.err_path.open("rb", buffering=0) as log:
+        log.seek(0, os.SEEK_END)
+        added = bytearray()
+
+        def found():
+            added.extend(log.read())
+            return re.findall(_OUTCOME.encode(), added)
+        d.process.signal(signal.SIGHUP)
+        last = wait_until(found, 10, "it has been read", every=0.002)[-1]
+    assert (not last) == good, d.log[-2000:]
+    return added.decode(errors="replace")
 
 
 class Echo:

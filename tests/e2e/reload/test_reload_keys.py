@@ -66,7 +66,7 @@ class Clients:
 
     def __init__(self, net, client_pair):
         self.net, self.rule = net, None
-        self.context = tls.client_context(cert=client_pair, verify=False)
+        self.context = tls.cheap(tls.client_context(cert=client_pair, verify=False))
         self.numbers = itertools.count()
 
     def speech(self, of=None):
@@ -192,7 +192,8 @@ class Values:
         # What a block needs before its keys can be changed: its schema says what is required.
         self.blocks = {
             "tls": {"enabled": True, **own.config(), "certificates": [own.config()]},
-            "backend_tls": {"enabled": True, "ca": str(ca.cert), "name": NAME},
+            "backend_tls": {"enabled": True, "ca": str(ca.cert), "name": NAME,
+                            "groups": "X25519:P-256"},
             "sni": [{"names": [NAME], "backends": [backend(0), {"addr": backend(1)}]}],
             "routes": [{"name": "far", "clients": ["192.0.2.0/24"], "match": [{"sends": "tls"}],
                         "backends": [backend(0)]}],
@@ -280,13 +281,12 @@ class Walk:
         Brings the rule <new> into force while clients connect. They pause while it changes what
         they have to say first. Returns what the daemon has logged.
         """
-        before = len(self.daemon.log)
         pause = self.clients.speech() != self.clients.speech(new) or \
             self.clients.rule["listen"] != new["listen"]
         if pause:
             self.load.turn.acquire()
         try:
-            reload(self.daemon, {**self.top, "rules": [new]})
+            log = reload(self.daemon, {**self.top, "rules": [new]})
             self.clients.rule = new
         finally:
             if pause:
@@ -295,7 +295,7 @@ class Walk:
         for c in self.lasting:
             self.clients.exchange(c)
         self.load.check()
-        return self.daemon.log[before:]
+        return log
 
     def try_key(self, key, base):
         """Gives <key> another value, and then its old one, with a connection from before each."""
