@@ -64,6 +64,7 @@ static int asked_index = -1;
 /* Digests of the name and of the protocols in a ClientHello. */
 struct asked {
 	unsigned char name[SHA256_DIGEST_LENGTH], alpn[SHA256_DIGEST_LENGTH];
+	bool is_served; /* `strict_sni` does not refuse the name */
 };
 
 /* --- callbacks: any worker -------------------------------------------------------------------- */
@@ -77,7 +78,7 @@ static bool tls_digest_extension(SSL *ssl, unsigned int type, unsigned char *dig
 	       EVP_Digest(data, len, digest, NULL, EVP_sha256(), NULL) == 1;
 }
 
-/* When TLS 1.2 resumes a session, tls_on_name() sees that session's name instead of this one. */
+/* When TLS 1.2 resumes a session, SSL_get_servername() has that session's name instead. */
 static bool tls_serves_hello(const struct lb_tls *tls, SSL *ssl)
 {
 	char name[TLSEXT_MAXLEN_host_name + 1] = "";
@@ -105,6 +106,7 @@ static int tls_on_hello(SSL *ssl, int *alert, void *arg)
 	    !tls_digest_extension(ssl, TLSEXT_TYPE_application_layer_protocol_negotiation,
 				  now->alpn))
 		return SSL_CLIENT_HELLO_ERROR;
+	now->is_served = tls_serves_hello(arg, ssl);
 	if (!first) {
 		if (!SSL_set_ex_data(ssl, asked_index, now))
 			return SSL_CLIENT_HELLO_ERROR;
@@ -114,16 +116,16 @@ static int tls_on_hello(SSL *ssl, int *alert, void *arg)
 		ERR_raise(ERR_LIB_SSL, SSL_R_BAD_EXTENSION);
 		return SSL_CLIENT_HELLO_ERROR;
 	}
-	*alert = SSL_AD_UNRECOGNIZED_NAME;
-	return tls_serves_hello(arg, ssl) ? SSL_CLIENT_HELLO_SUCCESS : SSL_CLIENT_HELLO_ERROR;
+	return SSL_CLIENT_HELLO_SUCCESS;
 }
 
+/* A name is refused only here, when OpenSSL has read it, so that the access log can show it. */
 static int tls_on_name(SSL *ssl, int *alert, void *arg)
 {
-	struct lb_tls *tls = arg;
+	const struct asked *asked = SSL_get_ex_data(ssl, asked_index);
 	const char *name = SSL_get_servername(ssl, TLSEXT_NAMETYPE_host_name);
 
-	if (!lb_tls_certificates_serve(&tls->certificates, name)) {
+	if (!asked->is_served) {
 		*alert = SSL_AD_UNRECOGNIZED_NAME;
 		return SSL_TLSEXT_ERR_ALERT_FATAL;
 	}
@@ -304,7 +306,6 @@ static int tls_make_context(struct lb_tls *tls, const struct lb_tls_config *conf
 	tls_set_tickets(ctx, config);
 	SSL_CTX_set_client_hello_cb(ctx, tls_on_hello, tls);
 	SSL_CTX_set_tlsext_servername_callback(ctx, tls_on_name);
-	SSL_CTX_set_tlsext_servername_arg(ctx, tls);
 	if (tls->alpn.size)
 		SSL_CTX_set_alpn_select_cb(ctx, tls_on_alpn, tls);
 	problem->item = SIZE_MAX;

@@ -161,6 +161,15 @@ def test_strict_sni_also_refuses_clients_that_have_a_session(net, start, echo):
     d.stop()
 
 
+def test_the_access_log_has_the_name_that_strict_sni_refuses(net, start):
+    d = start({"strict_sni": True})
+    for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
+        with pytest.raises(ssl.SSLError, match="unrecognized name"):
+            tls.connect(net, AT, tls.client_context(version=version, verify=False), "other.test")
+    assert [f.get("sni") for f in d.wait_flows(2)] == ["other.test"] * 2
+    d.stop()
+
+
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
 def test_the_cache_resumes_sessions_without_tickets(net, start, echo, ca, version):
     d = start({"session_tickets": False, "session_cache": 3})
