@@ -3,6 +3,10 @@
  * See resumption.h. The end is the session's last second since 1970. It is kept as the application
  * data of tickets, in 8 bytes of network order, because other nodes read it too.
  */
+
+/* OpenSSL 3.4 deprecates SSL_SESSION_get_time(), and 3.0 lacks its successor. */
+#define OPENSSL_API_COMPAT 30000
+
 #include "tls/resumption.h"
 
 #include <endian.h>
