@@ -16,6 +16,7 @@ import pytest
 
 from lbtest import bpf, lane as lanes, machine, takeover
 from lbtest.daemon import without_leases
+from lbtest.faults import Faults
 from lbtest.net import BACKEND, CLIENT, LB, LB_ADDR
 from lbtest.process import PATIENCE, SAN, run, wait_until
 from lbtest.reloading import (  # echo is a fixture
@@ -812,3 +813,15 @@ def test_lbctl_upgrade_reports_why_the_new_daemon_failed(net, served):
     assert refused.returncode == 1, refused
     assert f"rule more: cannot listen on {LB_ADDR[4]}:{LISTEN + 30}" in refused.stderr, refused
     served.config.write_text(good)
+
+
+def test_lbctl_upgrade_has_the_cause_if_the_programs_come_back_slowly(net, folder, daemon):
+    faults = Faults(folder)
+    faults.slow_down("host")
+    d = daemon(config(one(acceleration="graft")), wrap=faults.wrap).start()
+    lanes.skip_without("graft", d)
+    with net.call(LB, socket.create_server, (LB_ADDR[4], LISTEN + 30)):
+        d.configure(config(one(acceleration="graft"), one("more", 30)))
+        refused = d.lbctl("upgrade")
+    assert refused.returncode == 1 and "rule more: cannot listen" in refused.stderr, refused
+    d.stop()

@@ -126,13 +126,14 @@ static void offer_give_up(struct lb_takeover_offer *o, const char *why)
 {
 	bool known = o->state > GREETED;
 
+	/* `lbctl upgrade` waits only briefly for the cause, and the steps below may take longer. */
+	lb_service_set_takeover_failure(o->service, why);
 	/* The other daemon leaves UDP alone until it has got YOURS. */
 	lb_takeover_udp_pause(o->service, false);
 	if (o->state == FROZEN)
 		offer_wait_for_close(o);
 	offer_hang_up(o);
 	lb_release_undo(o->service);
-	lb_service_set_takeover_failure(o->service, why);
 	o->state = ALONE;
 	if (known)
 		lb_warn("takeover by process %d has failed: %s; this one serves on", o->them.pid,
