@@ -35,7 +35,7 @@ static json_t *backends_json_of_drain(const struct lb_drains *drains, const stru
 			 "bytes_per_second", (json_int_t)r.forecast.bytes_per_second,
 			 "ends_per_second", r.forecast.ends_per_second, "cut_in_ms",
 			 backends_number_unless(r.cut_in_ms, LB_DRAIN_NEVER), "gone_in_ms",
-			 backends_number_unless(r.flows ? lb_forecast_gone_ms(&r.forecast) : 0,
+			 backends_number_unless(lb_forecast_gone_ms(&r.forecast, r.flows),
 						LB_FORECAST_UNKNOWN),
 			 "since_ms", (json_int_t)r.since_ms, "closed_idle", (json_int_t)r.closed,
 			 "cut", (json_int_t)r.cut, "sticky", r.sticky, "done",

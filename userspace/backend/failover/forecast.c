@@ -37,11 +37,12 @@ void lb_forecast_feed(struct lb_forecast *f, uint64_t now_ms, uint64_t flows, ui
 	f->bytes = bytes;
 }
 
-uint64_t lb_forecast_gone_ms(const struct lb_forecast *f)
+uint64_t lb_forecast_gone_ms(const struct lb_forecast *f, uint64_t flows)
 {
-	if (f->begun && !f->flows)
+	if (!flows)
 		return 0;
-	if (!f->begun || f->ends_per_second < ENDS_MIN)
+	/* The flows may have come since the last look, as they do from the previous daemon. */
+	if (!f->flows || f->ends_per_second < ENDS_MIN)
 		return LB_FORECAST_UNKNOWN;
 	return (uint64_t)((double)f->flows * 1000 / f->ends_per_second);
 }

@@ -30,7 +30,8 @@ void lb_forecast_feed(struct lb_forecast *f, uint64_t now_ms, uint64_t flows, ui
 		      uint64_t bytes);
 /*
  * Returns in how many ms after the last lb_forecast_feed() the last flow will have ended by itself.
+ * <flows> is their number now.
  */
-uint64_t lb_forecast_gone_ms(const struct lb_forecast *f);
+uint64_t lb_forecast_gone_ms(const struct lb_forecast *f, uint64_t flows);
 
 #endif
