@@ -304,7 +304,7 @@ static int listen_open_all(struct listening l, struct lb_bound *bound)
 }
 
 /* The limit depends on the routes to the backends, so the pools must be filled. */
-static void listen_limit_segments(const struct lb_pending_listeners *p)
+static void listen_limit_segments(const struct lb_pending_listeners *p, bool takeover)
 {
 	int mss = 0;
 
@@ -312,7 +312,7 @@ static void listen_limit_segments(const struct lb_pending_listeners *p)
 		if (!i || p->all[i].at.rule != p->all[i - 1].at.rule)
 			mss = lb_rule_segment(p->s, p->all[i].at.rule);
 		if (mss)
-			lb_listener_limit_segments(p->all[i].listener, mss);
+			lb_listener_limit_segments(p->all[i].listener, mss, takeover);
 	}
 }
 
@@ -369,7 +369,7 @@ int lb_listen_open(struct lb_pending_listeners *p, struct lb_listen_fds *handed,
 	err = err ?: listen_open_all(l, &tcp);
 	if (err)
 		return err;
-	listen_limit_segments(p);
+	listen_limit_segments(p, takeover);
 	return listen_open_all(l, &udp) ?: lb_ranges_serve(&p->s->ranges, p->s->config, &tcp, &udp);
 }
 
@@ -442,6 +442,6 @@ void lb_listen_commit(struct lb_pending_listeners *p)
 {
 	lb_ranges_end(&p->s->ranges);
 	p->s->ranges = LB_TAKE_PTR(p->ranges);
-	listen_limit_segments(p);
+	listen_limit_segments(p, false);
 	lb_workers_do(p->s->workers, p->s->workers_count, listen_move, p);
 }

@@ -12,6 +12,7 @@ from lbtest.daemon import rule
 from lbtest.grafting import (ACK, FIN, LISTEN, PSH, RST, SYN, accurate_ecn, forge, large_packets,
                              mtu, offloads, own_address, router, sysctls)
 from lbtest.lane import skip_without
+from lbtest.nat import successor  # a fixture
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import wait_until
 from lbtest.talk import Talk, positions
@@ -109,6 +110,22 @@ def test_a_small_backend_changes_only_its_own_rule_and_within_bounds(two_rules, 
     two_rules.config.write_text(two_rules.config.read_text().replace(f"r{LISTEN}", "renamed"))
     two_rules.ctl("reload")
     wait_until(lambda: judge(two_rules, net) == ("none", 1460, 1460), 10, "the MSS is back")
+
+
+def test_only_a_successful_upgrade_resets_a_lowered_mss(two_rules, net, successor):
+    def offers(lb, mss):
+        return all(judge(lb, net)[:2] == ("none", mss) for _ in range(8))
+
+    with announcing(net, BACKEND, "10.81.1.1", 1400):
+        wait_until(lambda: offers(two_rules, 1400), 10, "the listeners have followed")
+        # A daemon opens its UDP listeners after those of TCP.
+        failing = successor(two_rules, {"rules": [
+            rule("r", f"{LB_ADDR[4]}:{LISTEN}", [f"{BACKEND_ADDR[4]}:{LISTEN}"],
+                 acceleration="graft"),
+            rule("u", f"192.0.2.1:{LISTEN}", [f"{BACKEND_ADDR[4]}:{LISTEN}"], protocol="udp")]})
+        assert failing.spawn().process.wait(60) == 3 and "rule u: cannot listen" in failing.log
+        wait_until(lambda: offers(two_rules, 1400), 10, "the old daemon grafts as before")
+    assert offers(successor(two_rules).start(), 1460)
 
 
 def test_grafts_carry_packets_larger_than_64_kilobytes(grafting, net):

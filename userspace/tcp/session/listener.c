@@ -19,7 +19,8 @@ struct lb_listener {
 	struct lb_list node;
 	const struct lb_rule *rule;
 	struct lb_addr addr;
-	int fd; /* the socket until the listener is started; then -1 */
+	int fd;  /* the socket until the listener is started; then -1 */
+	int mss; /* is set at the start; 0: none is */
 	/* What was last set at the socket. A reload makes no system call for what stays. */
 	struct lb_timeouts_config timeouts;
 	uint8_t filter; /* see lb_listeners_visit_rules() */
@@ -60,9 +61,12 @@ int lb_listener_fd(const struct lb_listener *l)
 	return l->fd;
 }
 
-void lb_listener_limit_segments(struct lb_listener *l, int mss)
+void lb_listener_limit_segments(struct lb_listener *l, int mss, bool at_start)
 {
-	lb_segments_limit_clients(l->fd, mss);
+	if (at_start)
+		l->mss = mss;
+	else
+		lb_segments_limit_clients(l->fd, mss);
 }
 
 static void listener_set_keepalive(struct lb_listener *l)
@@ -88,6 +92,8 @@ int lb_listener_start(struct lb_listener **pl, struct lb_flow_env *env, struct l
 	 * options of its own configuration.
 	 */
 	listener_set_keepalive(l);
+	if (l->mss)
+		lb_segments_limit_clients(l->acceptor.watch.fd, l->mss);
 	return 0;
 }
 

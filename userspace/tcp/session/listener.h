@@ -26,9 +26,9 @@ void lb_listener_free(struct lb_listener **pl);
 int lb_listener_fd(const struct lb_listener *l);
 /*
  * Makes the clients of a listener send no larger segments than <mss>. The listener must not be
- * started yet. Any thread.
+ * started yet. <at_start>: another daemon still uses the socket, and may go on. Any thread.
  */
-void lb_listener_limit_segments(struct lb_listener *l, int mss);
+void lb_listener_limit_segments(struct lb_listener *l, int mss, bool at_start);
 
 /*
  * Accepts connections from now on. On success *pl becomes NULL, and the listener is in <listeners>.
