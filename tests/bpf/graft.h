@@ -135,7 +135,7 @@ static inline struct tally filters(const char *ifname)
 	struct lb_tcx_programs programs = tcx_at(ifname);
 	struct tally n = {};
 
-	assert_int_equal(lb_netlink_filters(index_of(ifname), LB_NETLINK_INGRESS, on_filter, &n),
+	assert_int_equal(lb_netlink_filters(index_of(ifname), LB_NETLINK_INGRESS, 0, on_filter, &n),
 			 0);
 	for (size_t i = 0; i < programs.count; i++)
 		n.linked += is_graft_program(programs.id[i]);

@@ -268,8 +268,8 @@ static int netlink_on_filter(const struct nlmsghdr *n, void *arg)
 }
 
 /* Calls <fn> for the filters at <parent> of <ifindex>. 0, also when there are none, or -errno. */
-static int netlink_dump_filters(uint32_t ifindex, enum lb_netlink_parent parent, mnl_cb_t fn,
-				void (*restart)(void *arg), void *arg)
+static int netlink_dump_filters(uint32_t ifindex, enum lb_netlink_parent parent, uint32_t priority,
+				mnl_cb_t fn, void (*restart)(void *arg), void *arg)
 {
 	static const uint32_t parents[] = {
 		[LB_NETLINK_INGRESS] = TC_H_MAKE(TC_H_CLSACT, TC_H_MIN_INGRESS),
@@ -283,6 +283,7 @@ static int netlink_dump_filters(uint32_t ifindex, enum lb_netlink_parent parent,
 
 	m->tcm_ifindex = (int)ifindex;
 	m->tcm_parent = parents[parent];
+	m->tcm_info = priority << 16;
 	r = lb_netlink_dump(NETLINK_ROUTE, n, fn, restart, arg);
 	/*
 	 * The kernel answers one of these errors when there is no clsact qdisc or no such
@@ -291,13 +292,13 @@ static int netlink_dump_filters(uint32_t ifindex, enum lb_netlink_parent parent,
 	return r == -ENOENT || r == -EINVAL || r == -ENODEV ? 0 : r;
 }
 
-int lb_netlink_filters(uint32_t ifindex, enum lb_netlink_parent parent,
+int lb_netlink_filters(uint32_t ifindex, enum lb_netlink_parent parent, uint32_t priority,
 		       void (*fn)(void *arg, const struct lb_netlink_filter *f), void *arg)
 {
 	struct filters to = {fn, arg};
 
 	/* There is no restart function, because callers accept the same filter twice. */
-	return netlink_dump_filters(ifindex, parent, netlink_on_filter, NULL, &to);
+	return netlink_dump_filters(ifindex, parent, priority, netlink_on_filter, NULL, &to);
 }
 
 struct earlier {
@@ -325,7 +326,7 @@ static void netlink_forget_earlier(void *arg)
 int lb_netlink_filters_before(uint32_t ifindex, uint32_t priority)
 {
 	struct earlier e = {.priority = priority};
-	int r = netlink_dump_filters(ifindex, LB_NETLINK_INGRESS, netlink_on_earlier,
+	int r = netlink_dump_filters(ifindex, LB_NETLINK_INGRESS, 0, netlink_on_earlier,
 				     netlink_forget_earlier, &e);
 
 	return r ? r : e.count;
@@ -350,7 +351,7 @@ int lb_netlink_has_filter(uint32_t ifindex, enum lb_netlink_parent parent,
 			  bool (*counts)(const struct lb_netlink_filter *f))
 {
 	struct search s = {.counts = counts};
-	int r = netlink_dump_filters(ifindex, parent, netlink_on_searched, NULL, &s);
+	int r = netlink_dump_filters(ifindex, parent, 0, netlink_on_searched, NULL, &s);
 
 	return r ? r : s.found;
 }

@@ -59,9 +59,9 @@ struct lb_netlink_filter {
 };
 /*
  * Calls <fn> for every filter of the kind "bpf" at <parent> of <ifindex>, for some perhaps twice.
- * 0, also when there are none, or -errno.
+ * A <priority> other than 0 selects those that have it. 0, also when there are none, or -errno.
  */
-int lb_netlink_filters(uint32_t ifindex, enum lb_netlink_parent parent,
+int lb_netlink_filters(uint32_t ifindex, enum lb_netlink_parent parent, uint32_t priority,
 		       void (*fn)(void *arg, const struct lb_netlink_filter *f), void *arg);
 /*
  * Number of filters of any kind at TC ingress of <ifindex> that run before <priority>, or -errno.

@@ -28,7 +28,6 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "kernel/graft/tcx.h"
-#include "kernel/libbpf_log.h"
 #include "kernel/object.h"
 #include "kernel/tcx.h"
 
@@ -121,7 +120,7 @@ static void attach_on_filter(void *arg, const struct lb_netlink_filter *f)
 {
 	struct search *s = arg;
 
-	if (f->priority != s->row->priority + s->out || !attach_row_has(s->row, f->program) ||
+	if (!attach_row_has(s->row, f->program) ||
 	    (f->handle ^ s->which.handle) & ~s->which.ignored ||
 	    s->count == LB_ARRAY_SIZE(s->found) ||
 	    (s->which.selects && !s->which.selects(s->which.arg, f)))
@@ -130,7 +129,11 @@ static void attach_on_filter(void *arg, const struct lb_netlink_filter *f)
 	s->found[s->count++].out = s->out;
 }
 
-/* Fills in s->found. Returns a bit for each direction that has a filter, or -errno. */
+/*
+ * Fills in s->found. Returns a bit for each direction that has a filter, or -errno. This is a dump,
+ * because bpf_tc_query() holds the qdisc while it waits for the RTNL lock. A `tc qdisc del` then
+ * fails with EBUSY (qdisc_graft).
+ */
 static int attach_search(struct search *s, uint32_t ifindex)
 {
 	int r = 0;
@@ -141,7 +144,7 @@ static int attach_search(struct search *s, uint32_t ifindex)
 		r = r
 			    ?: lb_netlink_filters(ifindex,
 						  out ? LB_NETLINK_EGRESS : LB_NETLINK_INGRESS,
-						  attach_on_filter, s);
+						  s->row->priority + out, attach_on_filter, s);
 	}
 	for (int i = 0; i < s->count && r >= 0; i++)
 		r |= 1 << s->found[i].out;
@@ -211,31 +214,20 @@ void lb_attacher_remove(struct lb_attacher *a, uint32_t ifindex, bool only_own)
 	(void)attach_sweep_one(&s, &(struct lb_netlink_iface){.ifindex = ifindex});
 }
 
-/* Whether the filter has our <program>. Unlike a search, this does not read those of others. */
-static bool attach_holds(const struct lb_attacher *a, uint32_t ifindex, uint32_t out,
-			 const char *program)
-{
-	FILTER(a->row, ifindex, out, a->handle);
-	int r;
-
-	lb_libbpf_log_quiet(true);
-	r = bpf_tc_query(&hook, &opts);
-	lb_libbpf_log_quiet(false);
-	return !r && opts.prog_id == attach_program_id(a, program);
-}
-
 /* A filter of ours gets the new program in one step. One of others in its place means -EEXIST. */
 static int attach_put_filters(struct lb_attacher *a, uint32_t ifindex, const char *const *programs)
 {
+	struct search s = {a->row, {a->handle, .selects = attach_is_own, .arg = a}};
 	int ours = attach_find(a->row, a->handle, ifindex);
-	int r = ours < 0 ? ours : lb_netlink_clsact(ifindex);
+	int own = ours > 0 ? attach_search(&s, ifindex) : ours;
+	int r = own < 0 ? own : lb_netlink_clsact(ifindex);
 
 	for_each_direction (out, a->row) {
 		FILTER(a->row, ifindex, out, a->handle);
 
 		opts.prog_fd = lb_object_fd(a->object, programs[out]);
 		opts.flags = ours & 1 << out ? BPF_TC_F_REPLACE : 0;
-		if (!r && !attach_holds(a, ifindex, out, programs[out]))
+		if (!r && !(own & 1 << out))
 			r = bpf_tc_attach(&hook, &opts);
 	}
 	return r;
@@ -320,17 +312,12 @@ static int attach_tcx_position(const struct lb_attacher *a, const struct lb_link
 /* The program of another daemon of the instance will do. */
 static bool attach_lacks_filter(const struct lb_attacher *a, struct lb_link *link)
 {
-	for_each_direction (out, a->row) {
-		int ours;
+	int ours = attach_find(a->row, a->handle, link->ifindex);
 
-		if (attach_holds(a, link->ifindex, out, attach_programs(a->row, link->type)[out]))
-			continue;
-		ours = attach_find(a->row, a->handle, link->ifindex);
-		if (ours < 0)
-			link->new_filters = true; /* the next check asks again */
-		else if (!(ours & 1 << out))
+	link->new_filters |= ours < 0; /* the next check asks again */
+	for_each_direction (out, a->row)
+		if (ours >= 0 && !(ours & 1 << out))
 			return true;
-	}
 	return false;
 }
 

@@ -76,7 +76,7 @@ static int bypassed_read_filters(struct lb_xdp_bypassed_iface *at)
 		return in;
 	at->graft_filter = 0;
 	return out < 0 ? out
-		       : lb_netlink_filters(ifindex, LB_NETLINK_INGRESS, bypassed_on_filter, at);
+		       : lb_netlink_filters(ifindex, LB_NETLINK_INGRESS, 0, bypassed_on_filter, at);
 }
 
 static int bypassed_read_tc(struct lb_xdp_bypassed *s)

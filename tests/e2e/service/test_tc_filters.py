@@ -86,6 +86,17 @@ def test_every_filter_comes_back(node, attached, commands):
     assert wait_for_all(node) == attached
 
 
+def test_a_script_can_delete_the_qdisc_while_the_daemon_looks_at_its_changes(node, attached):
+    """Each class makes the daemon look for its filters, which must not keep the qdisc busy."""
+    script = [f"qdisc add dev {DEVICE} root handle 1: htb",
+              *(f"class add dev {DEVICE} parent 1: classid 1:{n} htb rate 1mbit"
+                for n in range(1, 40)), f"qdisc del dev {DEVICE} root", DELETE]
+    node.ip(None, f"link set {DEVICE} up")
+    for _ in range(5):
+        node.run("tc", "-batch", "-", stdin="\n".join(script) + "\n")
+        assert wait_for_all(node) == attached
+
+
 def test_a_program_that_cannot_come_back_is_out_of_service_until_it_can(node, attached):
     unseen(node, "tc", DELETE, BLOCK)
     wait_until(lambda: not in_service(node), 20, "the metric says so", every=0.1)
