@@ -22,6 +22,8 @@
 #define OPENS_PER_MS 1u
 /* After a lasting higher rate, sockets without flows stay so long: the load may return. */
 #define KEEP_MS 30000u
+/* One in so many ephemeral ports never stays, or other programs could get none (EAGAIN). */
+#define SPARED 4u
 /*
  * A draw takes any port from the oldest of so many parts of the free ports. More would make reuse
  * later, but easier to predict.
@@ -260,13 +262,18 @@ static bool ports_has_spare_descriptors(const struct ports_pool *pool)
 	       lb_fd_budget_allows_pipe(pool->opts.fds);
 }
 
+static bool ports_is_spared(const struct ports_pool *pool, uint16_t number)
+{
+	return number % SPARED == 0 && lb_port_set_has(&pool->opts.ephemeral, number);
+}
+
 static bool ports_may_trim(const struct lb_udp_ports *p, const struct lb_udp_port *port)
 {
 	if (lb_loop_now_ms(p->loop) < port->range_until_ms && !ports_is_wanted(port))
 		return false;
 	return ports_is_unused(p, port) &&
 	       (!ports_keeps_sockets(p) || !ports_has_spare_descriptors(p->pool) ||
-		ports_is_wanted(port));
+		ports_is_wanted(port) || ports_is_spared(p->pool, port->number));
 }
 
 static void ports_on_trim(struct lb_timer *t)

@@ -15,6 +15,7 @@
 #define LB_UDP_PORTS_H
 
 #include "base/fd_budget.h"
+#include "base/port_set.h"
 #include "loop/loop.h"
 #include "udp/io.h"
 #include "udp/lock.h"
@@ -58,7 +59,8 @@ struct lb_udp_ports_opts {
 	/* Whether a flow has <key> at its socket, but another in the table. May be NULL. */
 	bool (*is_hidden)(void *arg, const struct lb_udp_key *key);
 	void *arg;
-	int history_fd; /* for lb_udp_port_histories_open() */
+	int history_fd;               /* for lb_udp_port_histories_open() */
+	struct lb_port_set ephemeral; /* the ports that the kernel gives to other sockets */
 };
 
 /* Returns 0 or -errno. */

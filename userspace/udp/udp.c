@@ -6,6 +6,7 @@
 
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "kernel/port_range.h"
 #include "udp/adopt.h"
 #include "udp/client_port.h"
 #include "udp/copy/copy.h"
@@ -21,7 +22,7 @@
 
 static int udp_make_ports(struct lb_udp *u)
 {
-	const struct lb_udp_ports_opts ports = {
+	struct lb_udp_ports_opts ports = {
 		.loop = u->loop,
 		.table = u->opts.table,
 		.fds = u->opts.fds,
@@ -33,8 +34,10 @@ static int udp_make_ports(struct lb_udp *u)
 		.history_fd = u->opts.history_fd,
 	};
 
-	return u == u->home ? lb_udp_ports_new(&u->ports, &ports)
-			    : lb_udp_ports_share(&u->ports, u->home->ports, u->loop, u);
+	if (u != u->home)
+		return lb_udp_ports_share(&u->ports, u->home->ports, u->loop, u);
+	(void)lb_port_range_read(&ports.ephemeral);
+	return lb_udp_ports_new(&u->ports, &ports);
 }
 
 /* Makes what each shard has of its own. The home must be the first. */

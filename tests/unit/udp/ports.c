@@ -445,6 +445,25 @@ static void idle_sockets_of_a_lasting_load_stay_but_give_way_to_flows_and_to_tcp
 	assert_true(lb_fd_budget_allows_pipe(&fds));
 }
 
+static void a_lasting_load_leaves_other_programs_some_ephemeral_ports(void **state)
+{
+	struct lb_udp_ports_opts opts = {
+		loop, table, &fds, FIRST, FIRST + 199, on_ready, .history_fd = history_fd};
+	uint32_t open[2] = {0};
+	struct lb_timer t;
+
+	lb_port_set_add(&opts.ephemeral, FIRST + 100, FIRST + 199);
+	assert_int_equal(lb_udp_ports_new(&ports, &opts), 0);
+	lb_timer_init(&t, draw_many);
+	lb_timer_start(loop, &t, 0);
+	run_for(1);
+	run_for(260);
+	for (uint16_t i = 0; i < 200; i++)
+		open[i / 100] += lb_udp_ports_find(ports, FIRST + i) != NULL;
+	assert_in_range(open[0], 90, 100);
+	assert_in_range(open[1], 65, 75);
+}
+
 static uint32_t looks, unlocked_looks;
 static void (*during_search)(void);
 
@@ -516,6 +535,7 @@ int main(void)
 		TEST(the_next_daemon_avoids_the_ports_of_ended_and_of_lost_flows),
 		TEST(a_damaged_history_costs_no_port),
 		TEST(idle_sockets_of_a_lasting_load_stay_but_give_way_to_flows_and_to_tcp),
+		TEST(a_lasting_load_leaves_other_programs_some_ephemeral_ports),
 		TEST(a_search_of_all_ports_keeps_no_other_shard_waiting),
 	};
 
