@@ -137,6 +137,8 @@ def test_a_reload_takes_good_values_and_names_the_key_of_a_bad_one(start, rsa, d
             ({"dhparam": str(dh_file)}, None), ({"dhparam": "ffdhe3072"}, None),
             ({"dhparam": str(rsa.cert)}, f"tls.dhparam: {rsa.cert}: holds no PEM DH parameters"),
             ({"ciphers": f"TLS_AES_128_GCM_SHA256:{STANDARD}5"}, "tls.ciphers: OpenSSL knows none"),
+            ({"ciphers": "TLS_AES_128_GCM_SHA256:TLS_ECDHE_RSA_AES_128_GCM_SHA256"},
+             "tls.ciphers: OpenSSL knows none"),
             ({"min_version": "1.3", "max_version": "1.2"}, "tls.max_version: is older than"),
             ({"certificates": [{**rsa.config(), "names": ["a*.test"]}]},
              "tls.certificates[0].names: a*.test: expected a host name")):
