@@ -4,13 +4,13 @@ import contextlib
 import os
 import socket
 import socketserver
-import ssl
 import threading
 import time
 from collections import namedtuple
 
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
+from lbtest.tls import cheap, client_context
 
 Rule = namedtuple("Rule", "port protocol acceleration path")
 RULES = {
@@ -30,8 +30,7 @@ PAUSE = 0.05  # seconds between two messages of a flow, and between two new clie
 SILENCE = 20 * PATIENCE  # a flow counts as cut after so many seconds without an answer
 BACKEND_PORT = 7000
 
-TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-TLS.check_hostname, TLS.verify_mode = False, ssl.CERT_NONE
+TLS = cheap(client_context(verify=False))
 
 
 def rules(**tls_timeouts):

@@ -35,6 +35,17 @@ def pytest_configure():
         signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
+def pytest_collection_modifyitems(items):
+    """
+    Long groups of tests begin early, or one worker would run them alone in the end. The third
+    worker gets a test of the package first, so that the two clusters do not start at the same time.
+    """
+    early = [item for name, count in (("services", None), ("docker", None), ("package", 1),
+                                      ("kubernetes", None))
+             for item in [i for i in items if i.path.stem == f"test_{name}"][:count]]
+    items[:] = early + [item for item in items if item not in early]
+
+
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport():
     report = (yield).get_result()
@@ -76,18 +87,32 @@ def pem():
 
 
 @pytest.fixture(scope="session")
-def image_root(tmp_path_factory):
-    """A tar file with the contents of the image. The first worker of a run makes it for all."""
+def made_once(tmp_path_factory):
+    """
+    made_once(name, make) is a path that all workers of a run share. The first one that needs it
+    calls make(path), which must create that file last.
+    """
     folder = tmp_path_factory.getbasetemp()
     if "PYTEST_XDIST_WORKER" in os.environ:
         folder = folder.parent
-    with (folder / "root.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not (folder / "root.tar").exists():
-            root = folder / "root"
-            run("env", "-C", ROOT, "scripts/packaging/image-root", BUILD, root, seconds=180)
-            run("tar", "-C", root, "--xattrs", "-cf", folder / "root.tar", ".")
-    return folder / "root.tar"
+
+    def shared(name, make):
+        with (folder / f"{name}.lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            if not (folder / name).exists():
+                make(folder / name)
+        return folder / name
+    return shared
+
+
+@pytest.fixture(scope="session")
+def image_root(made_once):
+    """A tar file with the contents of the image."""
+    def make(tar):
+        root = tar.with_suffix("")
+        run("env", "-C", ROOT, "scripts/packaging/image-root", BUILD, root, seconds=180)
+        run("tar", "-C", root, "--xattrs", "-cf", tar, ".")
+    return made_once("root.tar", make)
 
 
 @pytest.fixture

@@ -8,6 +8,8 @@ from lbtest.net import LB, Net
 from lbtest.process import ROOT, Process, run, wait_until
 
 IMAGE = f"layer4-lb:{(ROOT / 'VERSION').read_text().strip()}"
+# Programs in Go, such as kubectl, otherwise spend a fifth of their time on collecting garbage.
+LESS_GC = "GOGC=400"
 
 
 class Host:
@@ -29,8 +31,8 @@ class Host:
         self.wait("systemctl is-active basic.target")
 
     def attempt(self, script, stdin=""):
-        return run(self.folder / "enter", "bash", "-ec", script, check=False, seconds=180,
-                   stdin=stdin)
+        return run(self.folder / "enter", LESS_GC, "bash", "-ec", script, check=False,
+                   seconds=180, stdin=stdin)
 
     def sh(self, script, stdin=""):
         """Runs shell commands that must succeed, and returns their output."""

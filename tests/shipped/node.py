@@ -3,7 +3,7 @@
 import secrets
 import shutil
 
-from host import IMAGE
+from host import IMAGE, LESS_GC
 from lbtest.extras import extra
 from lbtest.net import LB_ADDR
 from lbtest.process import BUILD
@@ -48,7 +48,8 @@ def pod_networks(number):
 def service(host, program, options):
     """Starts the unit test-<program>, which a test may stop and start again."""
     words = host.sh(f"echo $(command -v {program}) {options}")
-    host.write(f"/etc/systemd/system/test-{program}.service", f"[Service]\nExecStart={words}\n")
+    host.write(f"/etc/systemd/system/test-{program}.service",
+               f"[Service]\nEnvironment={LESS_GC}\nExecStart={words}\n")
     host.sh(f"systemctl start test-{program}")
 
 

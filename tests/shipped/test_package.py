@@ -22,18 +22,24 @@ FILES = "find /etc /usr; find /run /var/log /sys/fs/bpf -maxdepth 1 -name 'layer
 both_releases = pytest.mark.parametrize("host", [12, 13], indirect=True)
 
 
-@pytest.fixture(scope="module")
-def packages(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("packages")
+def pack_new(package):
     if os.environ.get("LB_PACKAGE"):
-        shutil.copy(os.environ["LB_PACKAGE"], folder / "new.deb")
+        shutil.copy(os.environ["LB_PACKAGE"], package)
     else:
-        run(ROOT / "scripts/packaging/deb", "--built", "--out", folder, seconds=180)
-        next(folder.glob("layer4-lb_*.deb")).rename(folder / "new.deb")
-    for release in RELEASED:
-        run(ROOT / "scripts/testing/pack-release", release, BUILD, folder / f"{release}.deb",
-            seconds=180)
-    return list(folder.glob("*.deb"))
+        run(ROOT / "scripts/packaging/deb", "--built", "--out", package.parent, seconds=180)
+        next(package.parent.glob("layer4-lb_*.deb")).rename(package)
+
+
+def pack_release(package):
+    # With these variables, the steps of debhelper need not ask for the architecture one by one.
+    run("dpkg-architecture", "--command", ROOT / "scripts/testing/pack-release", package.stem,
+        BUILD, package, seconds=180)
+
+
+@pytest.fixture(scope="module")
+def packages(made_once):
+    return [made_once("new.deb", pack_new),
+            *(made_once(f"{release}.deb", pack_release) for release in RELEASED)]
 
 
 @pytest.fixture
