@@ -163,6 +163,17 @@ bool lb_firewall_is_outdated(struct lb_firewall *f, unsigned int questions)
 	return true;
 }
 
+/*
+ * Each chain is a dump of its own, so the kernel reports no change between two of them. A rule that
+ * has moved meanwhile may be in neither. Returns 0 or -errno; -EINTR: <generation> is over.
+ */
+static int firewall_confirm(uint32_t generation)
+{
+	uint32_t now = generation;
+
+	return lb_nftables_generation(&now) ?: now == generation ? 0 : -EINTR;
+}
+
 void lb_firewall_read(struct lb_firewall *f)
 {
 	struct lb_firewall_facts found = {.nat = f->err != 0};
@@ -172,6 +183,8 @@ void lb_firewall_read(struct lb_firewall *f)
 	/* The chains of INPUT may be long, and most hosts need not have them read. */
 	if (!f->err && (lb_port_set_count(&lo->zoned) || lb_port_set_count(&lo->marked)))
 		f->err = firewall_walk(&found, LB_FIREWALL_LOOPBACK, true);
+	if (!f->err && f->questions)
+		f->err = firewall_confirm(f->generation);
 	f->known = !f->err || f->err == -E2BIG;
 	if (f->err) {
 		found.sources = LB_FIREWALL_BOTH;

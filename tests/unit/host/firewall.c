@@ -68,11 +68,29 @@ static void a_generation_is_read_again_only_for_other_questions(void **state)
 	assert_ports(&f.facts.ports.special, "80");
 }
 
+static void a_change_during_a_reading_gives_the_worst_facts_until_the_next_one(void **state)
+{
+	struct lb_firewall f = {};
+
+	sandbox_required();
+	load(SUB AT("output", "jump sub"));
+	assert_true(lb_firewall_is_outdated(&f, ALL));
+	load(SUB);
+	lb_firewall_read(&f);
+	assert_ports(&f.facts.ports.special, "0-65535");
+	assert_int_equal(f.facts.sources, LB_FIREWALL_BOTH);
+	assert_true(lb_firewall_follow(&f, ALL));
+	assert_ports(&f.facts.ports.special, "");
+	assert_int_equal(f.facts.sources, 0);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(each_question_sees_only_the_rules_that_its_packets_reach),
 		cmocka_unit_test(a_generation_is_read_again_only_for_other_questions),
+		cmocka_unit_test(
+			a_change_during_a_reading_gives_the_worst_facts_until_the_next_one),
 	};
 
 	return cmocka_run_group_tests(tests, sandbox_try_network, NULL);
