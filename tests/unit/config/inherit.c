@@ -22,6 +22,7 @@
 #define ROUTE(shared, own) RULE(shared ", sni: [{names: [a.org], " own "}]")
 #define AUTH(word)         "{cert: a, client_ca: a, client_auth: " word "}"
 #define CHECK(keys)        "health_check: {tls_settings: {" keys "}}"
+#define SUITE              "ciphers: TLS_AES_256_GCM_SHA384"
 
 static void an_inherited_key_that_defeats_an_own_one_gets_a_warning(void **state)
 {
@@ -50,6 +51,20 @@ static void an_inherited_key_that_defeats_an_own_one_gets_a_warning(void **state
 		{ROUTE("tls: {cert: a}, backend_tls: {name: a}", NAMED), "another name"},
 		{ROUTE(CHECK("ignore_verify: true"), CHECK("ca: b") ", " TO), "any certificate"},
 		{RULE("tls: {cert: a, client_auth: required}, " TO), "need no certificate"},
+	};
+
+	for (size_t i = 0; i < LB_ARRAY_SIZE(rows); i++)
+		assert_warning(rows[i][0], rows[i][1]);
+}
+
+static void ciphers_of_tls_1_3_alone_get_a_warning_while_tls_1_2_is_allowed(void **state)
+{
+	static const char *const rows[][2] = {
+		{RULE("tls: {cert: a, " SUITE "}, " TO), "TLS 1.2 gets those of the system"},
+		{RULE("tls: {cert: a, min_version: 1.3, " SUITE "}, " TO)},
+		{RULE("tls: {cert: a, " SUITE " ECDHE+AESGCM}, " TO)},
+		{ROUTE("tls: {cert: a}", "tls: {" SUITE "}, " TO), "sni[0].tls.ciphers"},
+		{ROUTE("tls: {cert: a, min_version: 1.3}", "tls: {" SUITE "}, " TO)},
 	};
 
 	for (size_t i = 0; i < LB_ARRAY_SIZE(rows); i++)
@@ -85,6 +100,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(an_inherited_key_that_defeats_an_own_one_gets_a_warning),
+		cmocka_unit_test(ciphers_of_tls_1_3_alone_get_a_warning_while_tls_1_2_is_allowed),
 		cmocka_unit_test(the_relations_name_keys_of_the_schema),
 	};
 

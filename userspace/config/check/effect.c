@@ -5,10 +5,12 @@
  */
 #include <string.h>
 
+#include "base/cleanup.h"
 #include "base/server_addr.h"
 #include "base/unix_addr.h"
 #include "config/check/check.h"
 #include "config/check/scheme.h"
+#include "config/cipher_name.h"
 #include "config/portless.h"
 #include "config/rules.h"
 #include "config/schema/schema.h"
@@ -134,10 +136,28 @@ static void effect_check_escapes(const struct check *c)
 	}
 }
 
+/* Whether the text <ciphers> has no word for TLS 1.2 and older. */
+static bool effect_has_only_ciphers_of_1_3(const char *ciphers)
+{
+	LB_AUTO_FREE char *copy = strdup(ciphers);
+	char *rest = copy, *word;
+
+	while ((word = strsep(&rest, LB_CIPHER_NAME_SEPARATORS)))
+		if (*word && !lb_cipher_name_is_of_1_3(word))
+			return false;
+	return copy != NULL;
+}
+
 static void effect_check_tls(const struct check *c)
 {
 	const struct lb_tls_config *tls = &c->config->tls;
 
+	if (tls->enabled && tls->policy.min_version < LB_TLS_VERSION_1_3 && tls->policy.ciphers &&
+	    effect_has_only_ciphers_of_1_3(tls->policy.ciphers))
+		effect_warn_given(c, "tls", "ciphers",
+				  "has only ciphers of TLS 1.3, so TLS 1.2 gets those of the "
+				  "system, which may be weaker than the default; add ciphers of "
+				  "TLS 1.2, or set min_version: 1.3");
 	if (tls->enabled && tls->client_auth == LB_CLIENT_AUTH_REQUIRED && !tls->client_ca)
 		effect_warn_given(c, "tls", "client_auth",
 				  "does nothing without client_ca, so clients need no certificate");
