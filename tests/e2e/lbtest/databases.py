@@ -4,6 +4,7 @@ Real database servers, each with a temporary data folder. <spawn>(name, *command
 in the namespace where the server is to run.
 """
 import contextlib
+import hashlib
 import os
 import pwd
 import shutil
@@ -14,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from .extras import extra
-from .process import run, wait_until
+from .process import BUILD, run, wait_until
 
 NOBODY = pwd.getpwnam("nobody")
 
@@ -31,6 +32,23 @@ def data_folder():
     with tempfile.TemporaryDirectory(prefix="lbtest-db-", dir="/tmp") as name:
         os.chown(name, NOBODY.pw_uid, NOBODY.pw_gid)
         yield Path(name)
+
+
+def _initialize(home, command, stdin=None):
+    """
+    Fills the empty folder <home> with <command>. That takes longer than most tests do, so
+    the build folder keeps the result for each command and version of its program.
+    """
+    key = repr((command, stdin, os.stat(command[0]).st_ctime_ns)).replace(str(home), "")
+    kept = BUILD / "tests/databases" / f"{hashlib.sha256(key.encode()).hexdigest()[:16]}.tar"
+    if kept.exists():
+        run("tar", "-C", home, "-xf", kept, seconds=60)
+        return
+    run(*as_nobody(*command), stdin=stdin, seconds=60)
+    kept.parent.mkdir(parents=True, exist_ok=True)
+    own = kept.with_suffix(f".{os.getpid()}")  # other tests may be doing the same
+    run("tar", "-C", home, "-cf", own, ".", seconds=60)
+    own.rename(kept)
 
 
 @contextlib.contextmanager
@@ -71,8 +89,8 @@ def postgres(spawn, hba="host all all all trust\n", files=(), **settings):
     """PostgreSQL with superuser `tester`. <files>: {name in its data folder: file to copy}."""
     programs = postgres_programs()
     with data_folder() as home:
-        run(*as_nobody(programs / "initdb", "-D", home / "data", "-U", "tester", "-N",
-                       "-A", "trust", "--no-locale", "-E", "UTF8"), seconds=60)
+        _initialize(home, [programs / "initdb", "-D", home / "data", "-U", "tester", "-N",
+                           "-A", "trust", "--no-locale", "-E", "UTF8"])
         (home / "data/pg_hba.conf").write_text(hba)
         for name, source in dict(files).items():
             shutil.copy(source, home / "data" / name)
@@ -106,8 +124,8 @@ def mariadb_system_tables(home):
     system = "".join(Path("/usr/share/mysql", part).read_text() for part in _SYSTEM)
     # Without the rows for the host's own name: when that is localhost, `root` would be there twice.
     system = "\n".join(x for x in system.splitlines() if "@current_hostname" not in x)
-    run(*as_nobody(*server, "--bootstrap"), seconds=60,
-        stdin=f"create database mysql;\nuse mysql;\nset @auth_root_socket=null;\n{system}\n")
+    _initialize(home, [*server, "--bootstrap"],
+                f"create database mysql;\nuse mysql;\nset @auth_root_socket=null;\n{system}\n")
 
 
 def with_hosts(home, addresses):
