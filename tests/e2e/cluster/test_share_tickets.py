@@ -72,8 +72,8 @@ class Pair:
                  *(["-cert", own.cert, "-key", own.key] if own else [])]
         node = self.nodes.nodes[number]
         done = run(*node.inside(None), "openssl", "s_client", "-connect", f"{node.addr}:6443",
-                   "-servername", "app.example", f"-{version}", "-ign_eof", *files, check=False,
-                   stdin="")
+                   "-servername", "app.example", f"-{version}", "-ign_eof", *files,
+                   "-no-CAfile", "-no-CApath", "-no-CAstore", check=False, stdin="")
         assert done.returncode == code, done.stdout + done.stderr
         return re.search(r"^(New|Reused), TLSv", done.stdout, re.M).group(1) if not code else None
 

@@ -26,6 +26,7 @@ from .databases import NOBODY, as_nobody
 from .extras import extra
 from .net import BACKEND
 from .process import PATIENCE, run, wait_until
+from .tls import cheap
 
 # In place of 127.0.0.1 to 127.0.0.3 of the samples.
 HOSTS = ["10.81.1.11", "10.81.1.12", "10.81.1.13"]
@@ -325,7 +326,7 @@ class Kubernetes(Cluster):
         self.file("server.pem", pair.cert.read_text())
         self.file("server.key", pair.key.read_text())
         self.file("tokens.csv", "secret,tester,1,system:masters\n")
-        self.tls = ssl.create_default_context(cafile=self.ca)
+        self.tls = cheap(ssl.create_default_context(cafile=self.ca))
         self.start_etcd()
         for number in (0, 1):
             self.start(number)
@@ -335,7 +336,7 @@ class Kubernetes(Cluster):
     def start(self, number):
         host = HOSTS[number]
         self.servers[number] = self.spawn(
-            f"apiserver{number}", self.program, "--etcd-servers=http://127.0.0.1:2379",
+            f"apiserver{number}", "GOGC=400", self.program, "--etcd-servers=http://127.0.0.1:2379",
             f"--bind-address={host}", f"--advertise-address={host}", "--authorization-mode=RBAC",
             "--tls-cert-file=server.pem", "--tls-private-key-file=server.key",
             "--token-auth-file=tokens.csv", "--service-cluster-ip-range=10.96.0.0/24",

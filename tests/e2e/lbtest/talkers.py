@@ -11,6 +11,7 @@ import termios
 import threading
 import time
 
+from . import tls
 from .process import PATIENCE
 
 _TOKEN = 8  # the first bytes of a flow tell the server which flow it is
@@ -192,8 +193,7 @@ class Talkers(_Loop):
 
     def __init__(self, host):
         self.host, self.talking = host, []
-        self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self.tls.check_hostname, self.tls.verify_mode = False, ssl.CERT_NONE
+        self.tls = tls.cheap(tls.client_context(verify=False))
         super().__init__()
 
     def _connect(self, to, kind, seconds):

@@ -80,8 +80,9 @@ def make(daemon, folder, pair):
 class Client:
     """Connects to each rule in turn and closes again, in the clients' network namespace."""
 
-    def __init__(self):
-        self.context = tls.client_context(verify=False)
+    def __init__(self, cheap=True):
+        context = tls.client_context(verify=False)
+        self.context = tls.cheap(context) if cheap else context
 
     def ask(self, kind, seconds=10):
         """Whether <kind>'s rule answers correctly."""
@@ -230,7 +231,7 @@ def start(net, d, faults, client):
 
 @pytest.mark.parametrize("call", SEEN)
 def test_the_nth_call_fails_at_the_start(net, make, call):
-    client, wrong = Client(), {}
+    client, wrong = Client(cheap=False), {}  # OpenSSL may have started without one of its groups
     numbers = sorted({*STARTS, *FAR.get(call, [])})
     for n in numbers:
         d, faults = make()

@@ -44,7 +44,7 @@ class Client(threading.Thread):
         self.net, self.rules = net, rules
         self.random = random.Random(number)
         self.over, self.wrong, self.count = threading.Event(), [], {}
-        self.context = tls.client_context(verify=False)
+        self.context = tls.cheap(tls.client_context(verify=False))
         self.start()
 
     def run(self):

@@ -202,7 +202,7 @@ def test_clients_get_the_whole_chain_of_each_form(net, start, echo, made, folder
             old.unlink()
         reload(d, one_rule(written(folder, cert, key)))
         shown = run(*net.inside(CLIENT), "openssl", "s_client", "-connect", "%s:%d" % AT,
-                    "-showcerts", stdin="Q\n").stdout
+                    "-showcerts", "-no-CAfile", "-no-CApath", "-no-CAstore", stdin="Q\n").stdout
         assert shown.count("BEGIN CERTIFICATE") == count, (form, shown)
     d.stop()
 

@@ -65,7 +65,7 @@ def test_a_certificate_is_replaced_ten_times_and_no_handshake_fails(net, start, 
              for i in range(11)]
     kept = put(pairs[0], folder / "own")
     d = start(kept.config())
-    context = tls.client_context(ca.cert)
+    context = tls.cheap(tls.client_context(ca.cert))
     with tls.connect(net, AT, context) as old:
         crowd = [Clients(net, context, 100) for _ in range(2)]
         try:
