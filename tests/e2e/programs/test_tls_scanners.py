@@ -41,7 +41,9 @@ def test_testssl_finds_nothing_above_low(net, start, serve, ca, folder, kind):
     d = start(pair.config())
     report = folder / "testssl.json"
     with net.nft(CLIENT, NO_NAMES):
-        done = run(*net.inside(CLIENT), "testssl", "--quiet", "--color", 0, "--warnings", "off",
+        # Without this variable, each of its calls of openssl would read the host's authorities.
+        done = run(*net.inside(CLIENT), "env", f"SSL_CERT_FILE={ca.cert}",
+                   "testssl", "--quiet", "--color", 0, "--warnings", "off",
                    "--nodns", "none", "--ip", AT[0], "--add-ca", ca.cert, *TESTS, "--jsonfile",
                    report, f"app.example:{LISTEN}", check=False, seconds=400 if FULL else 200)
     found = {f["id"]: f for f in json.loads(report.read_text())}
