@@ -9,6 +9,9 @@
 #include "config/inherit.h"
 #include "config/schema/schema.h"
 
+/* So many entries of a deny list in `defaults` are sought in a rule's own list. */
+#define DROPPED_SAMPLE 64
+
 static struct lb_yaml_node *defaults_merge_rules(struct lb_merger *m, struct lb_yaml_node *rules,
 						 const struct lb_yaml_node *shared,
 						 struct lb_config_notices *notices)
@@ -36,6 +39,45 @@ static struct lb_yaml_node *defaults_merge_rules(struct lb_merger *m, struct lb_
 	return merged;
 }
 
+/* Returns an entry of the list <shared> that <own> lacks, or NULL. A sample bounds the time. */
+static const char *defaults_find_dropped(const struct lb_yaml_node *own,
+					 const struct lb_yaml_node *shared)
+{
+	const struct lb_yaml_node *entry, *other;
+
+	for (size_t i = 0; i < DROPPED_SAMPLE && (entry = lb_yaml_at(shared, i)); i++) {
+		if (entry->kind != LB_YAML_SCALAR)
+			continue;
+		for (size_t k = 0; (other = lb_yaml_at(own, k)); k++)
+			if (other->kind == LB_YAML_SCALAR && !strcmp(other->text, entry->text))
+				break;
+		if (!other)
+			return entry->text;
+	}
+	return NULL;
+}
+
+/* HAProxy would refuse the clients of both lists. An empty list shows that none is meant. */
+static void defaults_warn_of_dropped(const struct lb_yaml_node *rule,
+				     const struct lb_yaml_node *shared, const char *path,
+				     struct lb_config_notices *notices)
+{
+	static const char *const lists[] = {"deny_list", "deny_list_file"};
+
+	for (size_t i = 0; i < LB_ARRAY_SIZE(lists); i++) {
+		const struct lb_yaml_node *own = lb_yaml_get(rule, lists[i]);
+		const char *dropped = defaults_find_dropped(own, lb_yaml_get(shared, lists[i]));
+		char key[64];
+
+		if (!dropped || !lb_yaml_at(own, 0))
+			continue;
+		snprintf(key, sizeof(key), "%s.%s", path, lists[i]);
+		lb_config_notices_add(notices, LB_CONFIG_WARNING, own->line, own->column, key,
+				      "replaces the list in defaults, so %s no longer applies",
+				      dropped);
+	}
+}
+
 /* <written> and <merged> are the top level before and after the merge. */
 static void defaults_warn_of_defeats(const struct lb_yaml_node *written,
 				     const struct lb_yaml_node *merged,
@@ -48,6 +90,8 @@ static void defaults_warn_of_defeats(const struct lb_yaml_node *written,
 	for (size_t i = 0; lb_yaml_at(own, i); i++) {
 		snprintf(path, sizeof(path), "rules[%zu]", i);
 		lb_inherit_warn(lb_yaml_at(own, i), lb_yaml_at(all, i), path, notices);
+		defaults_warn_of_dropped(lb_yaml_at(own, i), lb_yaml_get(written, "defaults"), path,
+					 notices);
 	}
 }
 

@@ -57,6 +57,21 @@ static void an_inherited_key_that_defeats_an_own_one_gets_a_warning(void **state
 		assert_warning(rows[i][0], rows[i][1]);
 }
 
+static void an_own_deny_list_that_drops_inherited_entries_gets_a_warning(void **state)
+{
+	static const char *const rows[][2] = {
+		{BELOW("deny_list: [10.0.0.1, 10.0.0.2]", "deny_list: [10.0.0.3, 10.0.0.1], " TO),
+		 "rules[0].deny_list: replaces the list in defaults, so 10.0.0.2 no longer"},
+		{BELOW("deny_list_file: a", "deny_list_file: b, " TO), "so a no longer applies"},
+		{BELOW("deny_list: 10.0.0.1", "deny_list: [10.0.0.3, 10.0.0.1], " TO)},
+		{BELOW("deny_list: 10.0.0.1", "deny_list: [], " TO)},
+		{BELOW("deny_list_file: a", "deny_list: 10.0.0.3, " TO)},
+	};
+
+	for (size_t i = 0; i < LB_ARRAY_SIZE(rows); i++)
+		assert_warning(rows[i][0], rows[i][1]);
+}
+
 static void ciphers_of_tls_1_3_alone_get_a_warning_while_tls_1_2_is_allowed(void **state)
 {
 	static const char *const rows[][2] = {
@@ -100,6 +115,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(an_inherited_key_that_defeats_an_own_one_gets_a_warning),
+		cmocka_unit_test(an_own_deny_list_that_drops_inherited_entries_gets_a_warning),
 		cmocka_unit_test(ciphers_of_tls_1_3_alone_get_a_warning_while_tls_1_2_is_allowed),
 		cmocka_unit_test(the_relations_name_keys_of_the_schema),
 	};

@@ -76,6 +76,8 @@ static const char intro[] =
 	"a rule with its own `client_ca` still serves clients without a certificate. An\n"
 	"inherited `allow_list_file` adds to an own `allow_list`. Such keys get a warning,\n"
 	"also in routes and after `<<`. Set the inherited key beside the own one to end it.\n"
+	"A rule whose own `deny_list` or `deny_list_file` drops entries of the one in\n"
+	"`defaults` gets a warning too. To apply both, give one as a list and one as a file.\n"
 	"\n"
 	"```yaml\n"
 	"defaults:\n"
