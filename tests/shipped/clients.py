@@ -26,7 +26,7 @@ PLAIN = tuple(name for name in RULES if name != "tls")
 IN_KERNEL = ("nat", "graft", "udp-graft")
 PINNED = (*IN_KERNEL, "udp-relay")  # these outlive a daemon that hands nothing over
 HELD = 10  # open flows of each rule
-PAUSE = 0.05  # seconds between two messages of a flow, and between two new clients of a rule
+PAUSE = 0.05  # seconds between two new clients of a rule; an open flow pauses twice as long
 SILENCE = 20 * PATIENCE  # a flow counts as cut after so many seconds without an answer
 BACKEND_PORT = 7000
 
@@ -171,11 +171,12 @@ class Traffic:
         self.waits = []  # (seconds from a new client's first attempt to its answer, rule)
         self.over = threading.Event()
         self.threads = [threading.Thread(target=self._repeat, args=job, daemon=True) for job in (
-            *((self._talk, flow) for flow in self.flows), *((self._come, n) for n in RULES))]
+            *((self._talk, flow, 2 * PAUSE) for flow in self.flows),
+            *((self._come, name, PAUSE) for name in RULES))]
 
-    def _repeat(self, step, subject):
+    def _repeat(self, step, subject, pause):
         """The last step begins after the event."""
-        while not self.over.wait(PAUSE):
+        while not self.over.wait(pause):
             step(subject)
         step(subject)
 
