@@ -80,7 +80,7 @@ LB_CPPFLAGS := -D_GNU_SOURCE -DLB_VERSION='"$(VERSION)"' -Iinclude -Iuserspace -
 	$(shell $(PKG_CONFIG) --cflags $(PKGS) 2>/dev/null)
 ifeq ($(SAN),1)
 # -g1: reports need only lines, and tracking variables through instrumented code is slow.
-LB_CFLAGS  := -std=gnu11 -g1 -O1 -fno-omit-frame-pointer -fsanitize=address,undefined \
+LB_CFLAGS  := -std=gnu11 -g1 -Og -fno-omit-frame-pointer -fsanitize=address,undefined \
 	-fno-sanitize-recover=undefined $(WARN)
 LB_LDFLAGS := -fsanitize=address,undefined -Wl,--as-needed
 else ifeq ($(TSAN),1)

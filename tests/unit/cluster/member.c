@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #include "cluster/member.h"
 
+#include "rounds.h"
 #include "sim.h"
 
 #define SOME 20u
@@ -171,7 +172,7 @@ static bool in_parts(struct sim *s, uint32_t count)
 /* Two nodes of one part may tell the same node of a death at the same moment. */
 static void parts_that_meet_while_they_tell_of_deaths_take_nobody_for_dead(void **state)
 {
-	for (uint64_t seed = 1; seed <= 3000; seed++) {
+	for (uint64_t seed = 1; seed <= RANDOM_ROUNDS(3000); seed++) {
 		struct sim s;
 
 		cluster(&s, 5, seed);

@@ -12,10 +12,11 @@
 
 #include "base/cleanup.h"
 #include "base/hash.h"
+#include "rounds.h"
 #include "support.h"
 
 #define RULES 6
-#define STEPS 3000
+#define STEPS RANDOM_ROUNDS(3000)
 
 static char folder[] = "/tmp/lb-reuse-XXXXXX";
 static char samples[PATH_MAX];

@@ -15,6 +15,7 @@
 #include "base/hash.h"
 
 #include "methods.h"
+#include "rounds.h"
 
 #define ADDRESSES 12
 
@@ -387,7 +388,7 @@ static void picks_go_on_while_the_set_changes(void **state)
 		for (int i = 0; i < THREADS; i++)
 			assert_int_equal(pthread_create(&threads[i], NULL, take_until_told, NULL),
 					 0);
-		for (uint32_t i = 0; i < 300; i++) {
+		for (uint32_t i = 0; i < RANDOM_ROUNDS(300); i++) {
 			unsigned int gone = 1 + i % (ADDRESSES - 1);
 
 			change(1 | (uint32_t)lb_hash(&i, sizeof(i)));

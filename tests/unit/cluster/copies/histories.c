@@ -3,9 +3,10 @@
  * Random histories of a site (sim.h), while flows begin and end. LB_SEEDS=N runs N histories of
  * each kind. LB_SEED=N runs that one, and prints what happens.
  */
+#include "rounds.h"
 #include "sim.h"
 
-#define SEEDS 20
+#define SEEDS RANDOM_ROUNDS(20)
 #define FLOWS 3000u
 
 enum event { MOVE, FLAP, UPGRADE, LEAVE, RESTART, DEATH, CUT, CUT_CHANNEL, CUT_VRRP, EVENTS };

@@ -6,6 +6,7 @@
 #include "rule/limits/client_connection_limit.h"
 
 #include "cluster_clients.h"
+#include "rounds.h"
 
 static void a_client_at_one_node_gets_all_of_it(void **state)
 {
@@ -164,7 +165,7 @@ static void no_connection_is_lost_to_all_of_them(void **state)
 	struct field f;
 
 	open_field(&f, 12, 1, 104);
-	for (uint32_t i = 0; i < 1000; i++) {
+	for (uint32_t i = 0; i < RANDOM_ROUNDS(1000); i++) {
 		uint32_t all = 0, part = (uint32_t)(lb_random_next(&random) % NODES);
 
 		for (uint32_t j = 0; j < 5; j++) {

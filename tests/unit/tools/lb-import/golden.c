@@ -14,10 +14,11 @@
 #include "base/cleanup.h"
 #include "base/hash.h"
 #include "import/promises.h"
+#include "rounds.h"
 #include "unit/config/support.h"
 
 #define SEED           40
-#define CHANGED_COPIES 60 /* of each file, unless LB_COPIES says otherwise */
+#define CHANGED_COPIES RANDOM_ROUNDS(60) /* of each file, unless LB_COPIES says otherwise */
 
 static glob_t files;
 
