@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import json
 import socket
 import threading
 import time
@@ -17,12 +18,12 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from . import lane as lanes, takeover
+from . import bpf, lane as lanes, takeover
 from .backends import Backend
 from .daemon import NO_LEASE, Daemon, rule
 from .grafting import endpoint
 from .net import BACKEND_ADDR, CLIENT, LB_ADDR, Net
-from .process import PATIENCE, wait_until
+from .process import PATIENCE, run, wait_until
 from .settling import skip_address_detection, wait_followed
 
 LISTEN, BACK = 7550, 8550
@@ -146,6 +147,36 @@ def assert_on_nat(d: Daemon, count: int, **same: str) -> list[dict[str, str]]:
     other = [f for f in lines if {k: f[k] for k in want} != want]
     assert not other, f"{len(other)} of {count}: {other[0]}"
     return lines
+
+
+def entries_with(d: Daemon, table: str, *members: str) -> list[int]:
+    """
+    The indexes of a pinned array at which one of these members is not 0. bpftool would need seconds
+    to dump the array, so it only tells the layout.
+    """
+    pin = d.pin_dir / table
+    value, = json.loads(run("bpftool", "-j", "btf", "dump", "map", "pinned", pin,
+                            "value").stdout)["types"]
+    size, data = value["size"], bpf.read_array(pin)
+    assert size % 8 == 0, value  # the kernel would pad the entries
+    starts = [m["bits_offset"] // 8 for m in value["members"]] + [size]
+    spans = {m["name"]: span for m, span in zip(value["members"], zip(starts, starts[1:]))}
+    return sorted({at // size for begin, end in (spans[name] for name in members)
+                   for at in range(0, len(data), size) if any(data[at + begin:at + end])})
+
+
+def check_nothing_left(d: Daemon) -> None:
+    """No connection is open any more: neither the daemon nor the program may count one."""
+    def busy() -> list[int]:
+        return entries_with(d, "lb_nat_backends", "flows", "half")
+    wait_until(lambda: not d.grafted(), 10, lambda: f"{d.grafted()} pairs are in use", every=0.1)
+    wait_until(lambda: not busy(), 5, lambda: f"the backends {busy()} have no flows", every=0.2)
+    for name in ("l4lb_active_connections", "l4lb_backend_active_connections"):
+        wait_until(lambda name=name: d.metric(name) == 0, 5, lambda name=name: f"{name}: "
+                   f"{[(k, v) for k, v in d.metrics().items() if k[0] == name and v]}", every=0.1)
+    open_now = {b["backend"]: b["flows"] for b in d.ctl("backends")["backends"]}
+    assert not any(open_now.values()), open_now
+    assert not d.live_flows()
 
 
 class Busy:

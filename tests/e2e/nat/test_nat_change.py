@@ -7,6 +7,7 @@ refused while no daemon runs.
 import collections
 import contextlib
 import os
+import re
 import shutil
 import signal
 import socket
@@ -19,9 +20,10 @@ import pytest
 from lbtest import lane as lanes, web
 from lbtest.clients import connects
 from lbtest.daemon import ACCEPTED, NO_LEASE
-from lbtest.nat_counts import check_nothing_left, counted
+from lbtest.nat import check_nothing_left, entries_with
+from lbtest.nat_counts import counted
 from lbtest.net import BACKEND, LB, LB_ADDR
-from lbtest.process import PATIENCE, run, wait_until
+from lbtest.process import PATIENCE, wait_until
 from lbtest.reloading import BACK, LISTEN, Flow, addr, config, echo, one  # echo is a fixture
 
 WEB = 20  # number of the first web server
@@ -31,6 +33,8 @@ LONGEST_MS = 950 * PATIENCE
 DRAIN = {"drain_ms": 60000}
 # The clients of `load` take all the CPU time that they get, and time each connection.
 FLOODS = pytest.mark.alone
+# The daemon follows a change within 50 ms (SETTLE_MS of nat.c), and logs as often.
+FOLLOWED_S = 0.15
 
 
 @pytest.fixture
@@ -40,6 +44,25 @@ def load(net, folder):
         pytest.skip("nginx is not installed")
     with web.nginx(net, folder, range(BACK + WEB, BACK + WEB + 4)), web.loads(net, folder) as make:
         yield lambda listen=10, **more: make((LB_ADDR[4], LISTEN + listen), **more)
+
+
+def accepted_by_backends(net):
+    snmp = net.call(BACKEND, Path("/proc/thread-self/net/snmp").read_text)
+    names, values = (line.split() for line in snmp.splitlines() if line.startswith("Tcp:"))
+    return int(values[names.index("PassiveOpens")])
+
+
+@pytest.fixture(params=["brief", pytest.param("long", marks=pytest.mark.long)])
+def serve_on(request, net):
+    """
+    serve_on(long_s) returns when the backends have accepted <count> more connections, and <least_s>
+    have passed. The long variant of a test waits for <long_s> at least.
+    """
+    def wait(long_s, count=1000, least_s=FOLLOWED_S):
+        goal = accepted_by_backends(net) + count // PATIENCE
+        time.sleep(long_s if request.param == "long" else least_s)
+        wait_until(lambda: accepted_by_backends(net) >= goal, 20, f"{count} more connections", 0.02)
+    return wait
 
 
 class Steady(threading.Thread):
@@ -126,9 +149,11 @@ def check_log(d, count, names=("web",), missing=0):
 
     def logged():
         lines.clear()
-        lines.update((f["rule"], f["reason"]) for f in d.flows() if f["rule"] in names)
+        # There are up to 100,000 lines, and d.flows() would parse all their fields.
+        found = re.findall(r" rule=(\S+) .*? reason=(\S+) .*\n", d.access_log.read_text())
+        lines.update(line for line in found if line[0] in names)
         return sum(lines.values()) >= count - missing
-    wait_until(logged, 5, lambda: f"{count} lines in the log: {lines}", every=0.5)
+    wait_until(logged, 5, lambda: f"{count} lines in the log: {lines}", every=0.1)
     assert count - missing <= sum(lines.values()) <= count, (count, lines)
     assert {reason for _, reason in lines} == {"done"}, lines
 
@@ -137,7 +162,7 @@ def check_log(d, count, names=("web",), missing=0):
 
 
 @FLOODS
-def test_ten_reloads_fail_no_connection(net, started, load, steady):
+def test_ten_reloads_fail_no_connection(net, started, load, steady, serve_on):
     d = started()
     long, short = steady(), load()
     weighted = [{"addr": addr(WEB + i), "weight": 1 + 3 * i} for i in range(3)]
@@ -155,10 +180,10 @@ def test_ten_reloads_fail_no_connection(net, started, load, steady):
         rules(),
     ]
     for step in steps:
-        time.sleep(0.5)
+        serve_on(0.5)
         d.configure(with_rules(*step))
         assert d.ctl("reload")["ok"]
-    time.sleep(1)
+    serve_on(1)
     count = short.check(LONGEST_MS)
     print(f"{count} connections, {counted(d, 'begun')} of them on the path")
     assert count > 5000 / PATIENCE
@@ -170,12 +195,12 @@ def test_ten_reloads_fail_no_connection(net, started, load, steady):
 
 
 @FLOODS
-def test_a_client_that_gets_denied_does_not_come_in(net, started, load):
+def test_a_client_that_gets_denied_does_not_come_in(net, started, load, serve_on):
     """Not even one connection after the reload has returned."""
     d = started()
     denied, to = web.SOURCES[-1], (LB_ADDR[4], LISTEN + 10)
     allowed, late = load(sources=web.SOURCES[:-1]), load(sources=(denied,))
-    time.sleep(1)
+    serve_on(1)
     d.configure(with_rules(*rules(deny_list=[denied])))
     assert d.ctl("reload")["ok"]
     assert not any(connects(net, to, denied, 0.02) for _ in range(50))
@@ -186,7 +211,7 @@ def test_a_client_that_gets_denied_does_not_come_in(net, started, load):
     d.configure(with_rules(*rules()))
     assert d.ctl("reload")["ok"]
     again = load(sources=(denied,))
-    time.sleep(1)
+    serve_on(1)
     assert again.check(LONGEST_MS) > 100
     check_nothing_left(d)
     d.stop()
@@ -218,17 +243,21 @@ def check_limit(net, d, flows):
 
 
 @FLOODS
-def test_upgrades_fail_no_connection(net, started, load, steady):
+def test_upgrades_fail_no_connection(net, started, load, steady, serve_on):
     d = started(with_rules(*rules(limited())))
     first = d.process
-    long, short = steady(), load()
-    two = [Flow(net, 2) for _ in range(2)]
-    time.sleep(1)
+    long, two = steady(), [Flow(net, 2) for _ in range(2)]
+    # The daemon makes the first connection to each backend. An old daemon would keep it, and the
+    # limit of the new one would not count it.
+    wait_until(lambda: {f["carrier"] for f in d.live_flows()} <= {lanes.GRAFT, lanes.NAT}, 10,
+               lambda: f"the kernel has all flows: {d.live_flows()}", every=0.1)
+    short = load()
+    serve_on(1)
     for _ in range(3):
         check_limit(net, d, two)
         upgrade(d)
         check_limit(net, d, two)
-        time.sleep(0.7)
+        serve_on(0.7)
     # The new daemon fails when it already has the tables: another program has its address.
     good = d.config.read_text()
     with net.call(LB, socket.create_server, (LB_ADDR[4], LISTEN + 30)):
@@ -238,8 +267,8 @@ def test_upgrades_fail_no_connection(net, started, load, steady):
     d.config.write_text(good)
     check_limit(net, d, two)
     begun = counted(d, "begun")
-    time.sleep(1)
-    assert counted(d, "begun") > begun + 100, "the path is open again"
+    wait_until(lambda: counted(d, "begun") > begun + 100, 1, "the path is open again", 0.05)
+    serve_on(1)
     count = short.check(LONGEST_MS)
     print(f"{count} connections, {counted(d, 'begun')} of them on the path")
     check_log(d, count)
@@ -276,13 +305,14 @@ def test_an_upgrade_spares_connections_on_ports_that_the_path_gets(started, net,
 @pytest.mark.parametrize("changed", [pytest.param(False, marks=pytest.mark.long), True],
                          ids=["same", "changed"])
 @FLOODS
-def test_a_killed_daemon_fails_no_open_connection(net, started, load, steady, changed):
+def test_a_killed_daemon_fails_no_open_connection(net, started, load, steady, serve_on, changed):
     """For two seconds there is no daemon. <changed>: the next one has another configuration."""
     more = one("more", 3, (3,), acceleration="nat")
     d = started(without_leases(with_rules(*rules(more, limited()))))
     long, short = steady(), load()
     two, orphan = [Flow(net, 2) for _ in range(2)], Flow(net, 3)
-    time.sleep(2)
+    assert entries_with(d, "lb_nat_backends", "flows"), "check_nothing_left() would see them"
+    time.sleep(2)  # an eighth of this time may be missing in the log
     d.crash()
     wait_until(lambda: short.process.stderr, 5, "clients are refused")
     said = short.stop()
@@ -297,7 +327,7 @@ def test_a_killed_daemon_fails_no_open_connection(net, started, load, steady, ch
     d.start()
     check_limit(net, d, two)
     short = load()
-    time.sleep(2)
+    serve_on(2, count=5000)
     count = said["good"] + short.check(LONGEST_MS)
     print(f"{count} connections, {counted(d, 'begun')} of them on the path")
     assert not counted(d, "lost") and not d.metric("l4lb_access_log_dropped_total")
@@ -341,7 +371,7 @@ def test_old_connections_at_the_only_backend_stop_no_client(net, started, echo):
 
 
 @FLOODS
-def test_drains_of_a_backend_fail_no_connection(started, load):
+def test_drains_of_a_backend_fail_no_connection(started, load, serve_on):
     d = started()
     short = load()
     backend = addr(WEB)
@@ -349,15 +379,15 @@ def test_drains_of_a_backend_fail_no_connection(started, load):
     def count_to():
         return int(d.metric("l4lb_backend_connections_total", rule="web", backend=backend))
     for begin, end in (("drain", "undrain"), ("disable", "enable")):
-        time.sleep(0.5)
+        serve_on(0.5)
         d.ctl(begin, "web", backend)
         time.sleep(0.3)  # the daemon counts connections when they have ended
         before = count_to()
-        time.sleep(0.7)
+        serve_on(0.7, least_s=0.3)
         assert count_to() == before, begin
         d.ctl(end, "web", backend)
-        time.sleep(0.7)
-        assert count_to() > before + 50, end
+        wait_until(lambda before=before: count_to() > before + 50, 0.7, f"{end} works", 0.05)
+    serve_on(0.7)
     check_log(d, short.check(LONGEST_MS))
     check_nothing_left(d)
     d.stop()
@@ -365,12 +395,13 @@ def test_drains_of_a_backend_fail_no_connection(started, load):
 
 @pytest.mark.parametrize("leases", [False, True], ids=["kernel", "leases"])
 @FLOODS
-def test_a_backend_that_refuses_fails_no_connection(started, load, leases):
+def test_a_backend_that_refuses_fails_no_connection(started, load, serve_on, leases):
     """At one of the two backends nobody listens. It earns no lease: the daemon has its turns."""
     conf = with_rules(*rules(back=(WEB, WEB + 9)))
     d = started(conf if leases else without_leases(conf))
     short = load()
-    time.sleep(2)
+    # A lease lasts for a second, and the other backend has to renew its own.
+    serve_on(2, count=5000, least_s=1.3 if leases else FOLLOWED_S)
     count = short.check(LONGEST_MS)
     refused = counted(d, "lease" if leases else "refused")
     print(f"{count} connections, {refused} of them refused once")
@@ -382,25 +413,23 @@ def test_a_backend_that_refuses_fails_no_connection(started, load, leases):
 
 
 @FLOODS
-def test_a_stop_fails_no_connection_that_began_before(net, started, load, steady):
+def test_a_stop_fails_no_connection_that_began_before(net, started, load, steady, serve_on):
     """
     `shutdown_delay_ms` after SIGTERM the listeners close. From then on clients are refused. Linux
     resets a client whose handshake falls between the last accept(2) and close(2). No backend has
     seen such a client.
     """
-    def accepted_by_backends():
-        return int(run(*net.inside(BACKEND), "nstat", "-asz", "TcpPassiveOpens").stdout.split()[2])
-    d = started(with_rules(*rules(), shutdown_delay_ms=2000))
+    d = started(with_rules(*rules(), shutdown_delay_ms=1000))
     long = steady()
-    before, short = accepted_by_backends(), load()
-    time.sleep(1)
+    before, short = accepted_by_backends(net), load()
+    serve_on(1)
     begin = time.monotonic()
     d.process.signal(signal.SIGTERM)
     wait_until(lambda: short.process.stderr, 10, "clients are refused", every=0.01)
-    assert time.monotonic() - begin >= 2
+    assert time.monotonic() - begin >= 1
     said = short.stop()
     assert said["refused"] and not said["unfinished"], f"{said}\n{short.process.stderr}"
-    assert accepted_by_backends() - before == said["good"], f"{said}\n{short.process.stderr}"
+    assert accepted_by_backends(net) - before == said["good"], f"{said}\n{short.process.stderr}"
     assert said["whole_ms"] < LONGEST_MS, said
     long.end()
     d.wait_stopped(cut=0)

@@ -18,7 +18,8 @@ import pytest
 
 from lbtest import bpf, lane as lanes
 from lbtest.grafting import endpoint
-from lbtest.nat_counts import check_nothing_left, counted
+from lbtest.nat import check_nothing_left, entries_with
+from lbtest.nat_counts import counted
 from lbtest.net import CLIENT, LB, Net
 from lbtest.process import run, wait_until
 from lbtest.soak.books import REASONS, Books
@@ -66,8 +67,8 @@ def check_nothing_is_open(net, d, first):
         return entries(d, "lb_graft_v4") + entries(d, "lb_graft_v6")
     wait_until(lambda: not ports(), CLOSING_S, every=0.5,
                what=lambda: f"no port is used: {entries(d, 'lb_grafts', 'stage')[:3] or ports()}")
-    assert not entries(d, "lb_grafts", "stage")
-    assert not entries(d, "lb_nat_sides", "live")
+    for table, member in (("lb_grafts", "stage"), ("lb_nat_sides", "live")):
+        assert not entries_with(d, table, member), entries(d, table, member)[:3]
     check_nothing_left(d)
     wait_until(lambda: not net.tcp_flows(LB, "sport >= :7410 and sport <= :7412"), 5,
                "no client has a socket")
