@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from lbtest import lane as lanes, machine
+from lbtest import bpf, lane as lanes, machine
 from lbtest.daemon import rule
 from lbtest.net import LB
 from lbtest.process import BUILD, SAN, run, wait_until
@@ -34,7 +34,10 @@ def is_quiet(d, slowness):
 
 @pytest.fixture
 def filled(net, daemon):
-    """A daemon that has adopted COUNT idle grafts, which graft_fill.c has created."""
+    """
+    A daemon that has adopted COUNT idle grafts, which graft_fill.c has created, and its memory at
+    the start.
+    """
     backends = [f"10.81.1.2:{7980 + i}" for i in range(6)]
     d = daemon({"graft": {"max_flows": COUNT},
                 "rules": [rule("r", "10.81.0.1:6980", backends, acceleration="graft",
@@ -47,9 +50,14 @@ def filled(net, daemon):
     net.ip(LB, "route add 198.18.0.0/15 via 10.81.0.2")
     try:
         run(*net.inside(LB), FILL, d.instance, "r", COUNT, seconds=60)
-        d.start()
+        d.spawn()
+        # The first sweep adds 4 MB a second, so start() would return too late.
+        wait_until(lambda: " ready: " in d.log or not d.process.alive(), 60, "it is ready", 0.002)
+        d.wait_ready()
+        own = own_memory(d.pid)
+        d.held = bpf.held(d.pid)
         lanes.skip_without(lanes.GRAFT, d)
-        yield d
+        yield d, own
     finally:
         in_memory.unlink()
         net.ip(LB, "route del 198.18.0.0/15")
@@ -58,8 +66,7 @@ def filled(net, daemon):
 @pytest.mark.skipif(SAN, reason="its allocator keeps memory, and everything takes longer")
 @pytest.mark.alone  # measures CPU time, and ends with a flood of resets
 def test_a_hundred_thousand_idle_grafts_are_cheap_and_end_promptly(filled):
-    own = own_memory(filled.pid)
-    d, slowness = filled, machine.slowness()
+    (d, own), slowness = filled, machine.slowness()
     assert d.grafted() == d.metric("l4lb_backend_active_connections") == COUNT
     pins = [p for p in d.pin_dir.iterdir() if p.name.startswith("lb_graft")]
     maps = {p.name: json.loads(run("bpftool", "-j", "map", "show", "pinned", p).stdout)
@@ -74,4 +81,4 @@ def test_a_hundred_thousand_idle_grafts_are_cheap_and_end_promptly(filled):
     begin = time.monotonic()
     d.stop(15 * slowness)
     print(f"ended after {time.monotonic() - begin:.1f} s")
-    assert Counter(f["reason"] for f in d.flows()) == {"drained": COUNT}
+    assert Counter(re.findall(r" reason=(\S+)", d.access_log.read_text())) == {"drained": COUNT}
