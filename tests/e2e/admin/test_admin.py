@@ -604,5 +604,7 @@ def test_ten_thousand_flows_are_listed_without_delaying_traffic(crowd, net):
                       f"{beats[len(beats) // 2] * 1e6:.0f} us, 99 % "
                       f"{beats[len(beats) * 99 // 100] * 1e6:.0f} us, longest "
                       f"{beats[-1] * 1e3:.1f} ms")
+            if tries[-1] < 0.02:
+                break
         assert min(tries) < 0.02, "listing flows delays the traffic of others"
     assert machine.process_rss(d.pid) < 1 << 30

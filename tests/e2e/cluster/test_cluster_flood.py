@@ -84,8 +84,9 @@ def test_a_flood_of_datagrams_does_not_slow_connections(ready_to_test, folder, r
         elsewhere, flooded, sent, answered = [], [], 0, 0
         before = daemons[0].metric("l4lb_cluster_received_total")
         sink = target.call(None, sink_at, (target.addr, PORT + 1))
+        floods = [(PORT + 1, elsewhere), (PORT, flooded)] if rounds > 1 else [(PORT, flooded)]
         for _ in range(rounds):
-            for port, took in ((PORT + 1, elsewhere), (PORT, flooded)):
+            for port, took in floods:
                 flood = outside.start(None, "flood", [
                     "sh", "-c", f"exec {BUILD}/tests/e2e/gossip_flood {OUTSIDE} {target.addr} "
                     f"{port} {PER_SECOND} {SECONDS + 1} < {folder}/real"], folder)
@@ -111,7 +112,9 @@ def test_a_flood_of_datagrams_does_not_slow_connections(ready_to_test, folder, r
         ratios = [b / a for a, b in zip(*us)]
         assert rounds == 1 or statistics.median(ratios) < 2, us
         # Meanwhile, the node still receives the datagrams of the other nodes.
-        assert daemons[0].metric("l4lb_cluster_received_total") > before + rounds * SECONDS
+        least = before + rounds * SECONDS
+        wait_until(lambda: daemons[0].metric("l4lb_cluster_received_total") > least,
+                   SECONDS if rounds == 1 else 0, "it receives valid datagrams", 0.1)
         assert not any(d.count_log("is dead") for d in daemons)
     finally:
         for d in daemons:

@@ -65,8 +65,22 @@ def servers(net, folder):
         s.close()
 
 
-def connections(d, port):
-    return d.metric("l4lb_backend_connections_total", backend=f"{BACKEND_ADDR[4]}:{port}")
+def connections(d):
+    """How many each of PORTS has had, all at the same moment."""
+    page = d.metrics("l4lb_backend_connections_total")
+    return [sum(count for (_, labels), count in page.items()
+                if ("backend", f"{BACKEND_ADDR[4]}:{port}") in labels) for port in PORTS]
+
+
+def shares_of(d, enough):
+    """The connections of each of PORTS in three seconds, or in less if each has <enough>."""
+    before = connections(d)
+    for _ in range(3):
+        time.sleep(1)
+        shares = [now - b for now, b in zip(connections(d), before)]
+        if min(shares) >= enough:
+            break
+    return shares
 
 
 def began(flow):
@@ -78,7 +92,7 @@ class Dead:
     """A backend that has just failed: it must be down within BOUND and get no connection then."""
 
     def __init__(self, d, port):
-        self.d, self.name = d, f"{BACKEND_ADDR[4]}:{port}"
+        self.name = f"{BACKEND_ADDR[4]}:{port}"
         wait_status(d, 0, BOUND, backend=self.name)
         self.since, self.until = time.time(), None
         time.sleep(0.5)  # clients come meanwhile
@@ -87,9 +101,9 @@ class Dead:
         """The backend is about to come back."""
         self.until = time.time()
 
-    def assert_unused(self):
+    def assert_unused(self, flows):
         """Call this when the log is complete: a reset connection is logged up to 2 s later."""
-        late = [f for f in self.d.flows() if f["backend"] == self.name
+        late = [f for f in flows if f["backend"] == self.name
                 and self.since + 0.01 < began(f) < self.until]
         assert not late, (len(late), late[:3])
 
@@ -110,7 +124,7 @@ def test_only_requests_in_flight_fail_when_servers_die_in_four_ways(net, daemon,
     wrk = net.start(CLIENT, "wrk", ["wrk", "-t1", f"-c{CONNECTIONS}", "-d120s",
                                     "--timeout", "30s", "-H", "Connection: close",
                                     f"http://{LB_ADDR[4]}:{LISTEN}/"], folder)
-    wait_until(lambda: all(connections(d, p) > 100 for p in PORTS), 10, "all serve", 0.1)
+    wait_until(lambda: min(connections(d)) > 100, 10, "all serve", 0.1)
     servers[0].signal(signal.SIGKILL)
     killed = Dead(d, PORTS[0])
     servers[1].signal(signal.SIGSTOP)
@@ -131,9 +145,7 @@ def test_only_requests_in_flight_fail_when_servers_die_in_four_ways(net, daemon,
         rejecting.ends()
     wait_status(d, 4, 3)
     time.sleep(1)
-    before = [connections(d, p) for p in PORTS]
-    time.sleep(3)
-    shares = [connections(d, p) - b for p, b in zip(PORTS, before)]
+    shares = shares_of(d, 1000)
     wrk.signal(signal.SIGINT)
     assert wrk.wait(60) == 0
     out = wrk.stdout
@@ -145,10 +157,11 @@ def test_only_requests_in_flight_fail_when_servers_die_in_four_ways(net, daemon,
     assert mean > 100 and all(abs(s - mean) <= 0.1 * mean for s in shares), shares
     requests = re.search(r"(\d+) requests in", out).group(1)
     print(f"{acceleration}: {requests} requests, {read + write} in flight failed, shares {shares}")
-    ends = {f["reason"] for f in d.flows()}
+    flows = d.flows()
+    ends = {f["reason"] for f in flows}
     assert ends <= {"done", "reset_by_backend", "reset_by_client"}, ends
-    resets = {f["backend"] for f in d.flows() if f["reason"] == "reset_by_backend"}
+    resets = {f["backend"] for f in flows if f["reason"] == "reset_by_backend"}
     assert resets <= {f"{BACKEND_ADDR[4]}:{PORTS[i]}" for i in (0, 3)}, resets
     for dead in (killed, stopped, holed, rejecting):
-        dead.assert_unused()
+        dead.assert_unused(flows)
     d.stop()

@@ -185,7 +185,10 @@ def test_the_other_direction_is_not_limited(limited, carrier):
     with site.traffic(2) as t:
         site.settle(2)
         assert sum(t.bulk(UP, 1)) < 200000
-        assert sum(t.bulk(DOWN, 1)) > 20 * MB
+        got, end = 0, time.monotonic() + 1
+        while got <= 20 * MB and (left := end - time.monotonic()) > 0:
+            got += sum(t.bulk(DOWN, min(0.1, left)))
+        assert got > 20 * MB
 
 
 @measures

@@ -183,6 +183,8 @@ def test_a_waiting_client_gets_the_place_of_a_connection_that_ends(net, start, s
             assert waiting.recv(100) == b"%d" % BACK
             delays.append(time.monotonic() - begin)
         wait_until(lambda: d.metric("l4lb_backend_active_connections") == 0, 5, "all have ended")
+        if len(delays) == 2 and max(delays) < 0.1 * PATIENCE:
+            break  # the median of three is decided
     print(f"{end} after {age} s: served after", *(f"{x * 1000:.1f}" for x in delays), "ms")
     assert sorted(delays)[1] < 0.1 * PATIENCE
     d.stop()
