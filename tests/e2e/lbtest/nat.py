@@ -149,6 +149,10 @@ def assert_on_nat(d: Daemon, count: int, **same: str) -> list[dict[str, str]]:
     return lines
 
 
+def counted(d: Daemon, what: str) -> int:
+    return int(d.metric("l4lb_nat_connections_total", what=what))
+
+
 def entries_with(d: Daemon, table: str, *members: str) -> list[int]:
     """
     The indexes of a pinned array at which one of these members is not 0. bpftool would need seconds

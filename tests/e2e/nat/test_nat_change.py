@@ -20,8 +20,7 @@ import pytest
 from lbtest import lane as lanes, web
 from lbtest.clients import connects
 from lbtest.daemon import ACCEPTED, NO_LEASE
-from lbtest.nat import check_nothing_left, entries_with
-from lbtest.nat_counts import counted
+from lbtest.nat import check_nothing_left, counted, entries_with
 from lbtest.net import BACKEND, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 from lbtest.reloading import BACK, LISTEN, Flow, addr, config, echo, one  # echo is a fixture

@@ -10,7 +10,7 @@ import pytest
 from lbtest import bpf, shipped, takeover
 from lbtest.daemon import NO_LEASE, rule
 from lbtest.grafting import SYN, endpoint, forge
-from lbtest.nat import BACK, CLIENTS, LISTEN, TO, addr, ask, echoes, names, nat_rule
+from lbtest.nat import BACK, CLIENTS, LISTEN, TO, addr, ask, counted, echoes, names, nat_rule
 from lbtest.nat import many_clients, serve, start, successor  # pylint: disable=unused-import
 from lbtest.net import BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
@@ -87,10 +87,6 @@ def tables(d):
 def wait_no_client(d):
     table, = tables(d)
     wait_until(lambda: not bpf.count_entries(table), 5, "the table of clients is empty")
-
-
-def counted(d, what):
-    return d.metric("l4lb_nat_connections_total", what=what)
 
 
 def wait_in_flow_table(d, count):

@@ -18,8 +18,7 @@ import pytest
 
 from lbtest import bpf, lane as lanes
 from lbtest.grafting import endpoint
-from lbtest.nat import check_nothing_left, entries_with
-from lbtest.nat_counts import counted
+from lbtest.nat import check_nothing_left, counted, entries_with
 from lbtest.net import CLIENT, LB, Net
 from lbtest.process import run, wait_until
 from lbtest.soak.books import REASONS, Books
