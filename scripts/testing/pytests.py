@@ -132,7 +132,7 @@ def run_pass(run: Pass, options: Options, progress: Progress) -> Tally:
     try:
         if "-n" in run.arguments:
             # Fills the cache of compiled tests, or each process would compile them all.
-            run_bounded(command(run.suite, ["--collect-only"]), seconds,
+            run_bounded(command(run.suite, [*run.arguments, "--collect-only"]), seconds,
                         environment(options, Path(os.devnull)))
         with log.open("w", encoding="utf-8") as output:
             code, _ = run_bounded(command(run.suite, run.arguments), seconds,

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from fnmatch import fnmatchcase
+from pathlib import Path
 
 import pytest
 
@@ -33,6 +34,13 @@ def core_patterns() -> dict[str, list[str]]:
             file, _, name = line.partition("::")
             found.setdefault(file, []).append(name)
     return found
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Spares each process of `make test` the files that tests/core.txt does not name."""
+    if config.getoption("--part") == "core" and collection_path.match("test_*.py"):
+        return collection_path.name not in core_patterns() or None
+    return None
 
 
 def matches(name: str, pattern: str) -> bool:

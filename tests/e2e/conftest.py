@@ -14,7 +14,7 @@ from collections import Counter
 import pytest
 
 # A failed assertion in these modules shows its values, as it does in a test file.
-pytest.register_assert_rewrite("lbtest.rows", "lbtest.scenarios", "lbtest.nat_counts",
+pytest.register_assert_rewrite("lbtest.rows", "lbtest.scenarios", "lbtest.nat",
                                "lbtest.udp_programs", "lbtest.udp_upgrade")
 
 from lbtest import lane as lanes
@@ -42,9 +42,14 @@ def pytest_configure(config):
         signal.signal(signal.SIGTERM, stop)
 
 
+def pytest_collection():
+    gc.disable()  # it would find little, and walk the growing list of tests again and again
+
+
 def pytest_collection_finish():
     # A garbage collection that walks all collected tests would halt clients and servers.
     gc.freeze()
+    gc.enable()
 
 
 def pytest_runtest_setup():
@@ -206,7 +211,7 @@ def encrypted_rules(carrier, first, pair, ca):
     """The rule <first> with TLS to its backend, and the rules that follow in the row."""
     _, _, port = first["listen"].rpartition(":")
     count = TLS_HOPS[carrier]
-    backend_tls = {"enabled": True, "ca": str(ca), "name": "lane.example"}
+    backend_tls = {"enabled": True, "ca": str(ca), "name": "lane.example", "groups": "P-256"}
     hops = [{**first, "backend_tls": backend_tls}]
     for hop in range(1, count):
         address = f"127.0.0.1:{int(port) + 2000 * hop}"

@@ -223,13 +223,13 @@ def test_an_idle_tls_flow_takes_little_memory(net, daemon, ca, pair, folder, sea
         daemon({"workers": 1, "rules": [rule("behind", back, ends_tls["backends"],
                                              tls=sealed, acceleration="relay")]}).start()
         ends_tls = rule("r", listen, [back], tls=sealed, backend_tls={
-            "enabled": True, "ca": str(ca.cert), "name": "app.example"})
+            "enabled": True, "ca": str(ca.cert), "name": "app.example", "groups": "P-256"})
     backend = net.start(BACKEND, "echo", [
         "prlimit", "--nofile=10000", BUILD / "lb-demo-backend", "--echo",
         f"{BACKEND_ADDR[4]}:{BACK}"], folder)
     wait_until(lambda: "ready" in backend.stderr, 5, "the backend is ready")
     d = daemon({"workers": 2, "acceleration": "relay", "rules": [ends_tls]}).start()
-    context = tls.client_context(ca.cert)
+    context = tls.cheap(tls.client_context(ca.cert))
 
     def some(count):
         made = []
