@@ -68,6 +68,10 @@ KTLS = ("test_ktls or (tls and not both and (what_a_client_sent or slow_reader o
 # For --short: one case each of kTLS, a VLAN and a bond, which CI's own kernel may lack.
 SHORT = ("encrypted_by_the_kernel_arrives_unchanged[3000000-1.3]", "[stacked_vlan-auto]",
          "[stacked_bond-auto]")
+# --short leaves out these tests of the daemon's own tables. Each of their cases loads the programs
+# anew, which takes an emulated processor a second.
+RELOADING = ("bpf/graft_descriptors", "bpf/graft_foreign", "bpf/graft_home", "bpf/graft_inherit",
+             "bpf/graft_table", "bpf/xdp_hops")
 SHORT_FILES = "test_ktls.py test_same_hosts.py"  # an emulated pytest needs minutes to read all
 # On arm64: one stream in both directions on each forwarding path.
 ARM64 = "every_size_arrives_whole and both-1048576"
@@ -329,9 +333,8 @@ def commands_for(options: argparse.Namespace) -> list[str]:
         listed = int(os.environ.get("LB_LISTED_SKIPS") == "1")
         # A case that is skipped, or no longer found, fails.
         all_pass = f'1; END {{ exit $0 != "{len(SHORT)} passed, 0 failed, 0 skipped" }}'
-        # Emulation is slow, and graft_descriptors loads one program over and over.
         return [f"LB_LISTED_SKIPS={listed} LB_HISTORIES=400 LB_CASES=1000 "
-                "scripts/test --bpf --built -k 'not graft_descriptors'",
+                f"scripts/test --bpf --built -k 'not ({' or '.join(RELOADING)})'",
                 f"scripts/test --e2e --built -k '{' or '.join(SHORT)}' -- "
                 f"-o 'python_files={SHORT_FILES}' | awk '{all_pass}'"]
     if options.ktls:
