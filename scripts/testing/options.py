@@ -15,7 +15,7 @@ SUITES = ("house", "unit", "bpf", "e2e")
 ON_REQUEST = ("shipped",)
 SANITIZER_FACTOR = 4
 # End-to-end tests wait for most of their time. More processes would only make each one slower.
-JOBS = min(3 * len(os.sched_getaffinity(0)), 16)
+JOBS = min(4 * len(os.sched_getaffinity(0)), 16)
 
 PARTS = """
 By default every test function runs, with each value of its parameters at least once.
