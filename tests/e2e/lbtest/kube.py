@@ -113,12 +113,16 @@ class Service:
                 for port in entry.get("ports", []) if "error" not in port}
 
     def events(self):
-        """[(reason, message)], selected as `kubectl describe` does."""
+        """
+        [(reason, message)] of lb-kube, selected as `kubectl describe` does. A busy API server adds
+        its own ClusterIPNotAllocated, if its cache gets a Service before its address.
+        """
         selector = ",".join(f"involvedObject.{key}={value}" for key, value in (
             ("kind", "Service"), ("name", self.name), ("namespace", self.namespace),
             ("uid", self.uid)))
         path = f"{path_of('events', None, self.namespace)}?fieldSelector={selector}"
-        return [(e["reason"], e["message"]) for e in self.api.call("GET", path)["items"]]
+        return [(e["reason"], e["message"]) for e in self.api.call("GET", path)["items"]
+                if e["source"].get("component") == "lb-kube"]
 
     def wait_event(self, reason, *words):
         """Waits for an Event whose message has all <words>."""
