@@ -15,7 +15,7 @@ import time
 import pytest
 
 from lbtest import lane as lanes, machine, peer, udp
-from lbtest.daemon import ACCEPTED, PROGRAM, rule
+from lbtest.daemon import ACCEPTED, LBCTL, PROGRAM, rule
 from lbtest.faults import Faults
 from lbtest.net import BACKEND, CLIENT
 from lbtest.process import PATIENCE, SAN, run, wait_until
@@ -295,6 +295,15 @@ def test_the_log_level_changes_at_run_time(daemon):
         d.ctl("log", "debug")
         assert d.count_log("log level: debug instead of error") == 1
         assert d.ctl("log", "loud", code=1)["error"]
+
+
+@pytest.mark.parametrize("words", ["ban 192.0.2.1 --for", "drain b --deadline", "flows --over",
+                                   "leave --deadline", "upgrade --timeout", "top --once --every"])
+def test_a_time_without_a_unit_gets_a_warning(folder, words):
+    def said(time):
+        return run(LBCTL, "--socket", folder / "none", *words.split(), time, check=False).stderr
+    assert f"warning: {words.split()[-1]} 600 has no unit, so it means milliseconds" in said("600")
+    assert "warning" not in said("600ms") + said("0")
 
 
 def test_exit_codes_tell_what_was_wrong(daemon):

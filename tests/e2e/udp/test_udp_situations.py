@@ -83,7 +83,7 @@ def test_3_a_drain_moves_a_stream_at_its_deadline_and_loses_no_datagram(udp):
     assert udp.client().tell().backend == 1
     stream.wait_at(first)
     begin = time.monotonic()
-    d.ctl("drain", "u", udp.backend(0), "--deadline", "500")
+    d.ctl("drain", "u", udp.backend(0), "--deadline", "500ms")
     stream.wait_at(second)
     assert time.monotonic() - begin >= 0.5
     backends = stream.finish()

@@ -75,6 +75,7 @@ static const char usage_options[] =
 	"RULE is the name of a rule; without it, the command applies to all rules. BACKEND is a\n"
 	"name or address as in lb.yaml, or a server without a port. FLOW is the name of a\n"
 	"connection in the last column of `lbctl flows`. STATE is ready, drain or disabled.\n"
+	"TIME needs a unit, as in 500ms, 30s or 2h; a bare number means milliseconds.\n"
 	"\n"
 	"  --socket PATH      the daemon's admin socket (default: /run/layer4-lb/admin.sock)\n"
 	"  --instance NAME    the daemon that was started with this --instance\n"
@@ -189,6 +190,34 @@ static int lbctl_refuse(const char *what, const char *why)
 {
 	fprintf(stderr, "lbctl: %s%s; see lbctl --help\n", what, why);
 	return -EINVAL;
+}
+
+static bool lbctl_is_time(int word)
+{
+	return word < LB_WORD_MAX_ ? words[word].kind == TIME : word == LB_CALL_EVERY;
+}
+
+/* Whether <time> is a number other than 0 without a unit. It then means milliseconds. */
+static bool lbctl_lacks_unit(const char *time)
+{
+	uint64_t ms;
+
+	return !lb_units_parse_number(time, &ms) && ms;
+}
+
+/* Other programs take seconds here, so `ban --for 600` is probably not meant as it is read. */
+static void lbctl_warn_of_units(const struct lb_call *c)
+{
+	for (const struct option *o = options; o->name; o++) {
+		int word = o->val - OPT_WORD;
+		const char *value = word < 0 ? NULL : c->values[word];
+
+		if (value && lbctl_is_time(word) && lbctl_lacks_unit(value))
+			fprintf(stderr,
+				"lbctl: warning: --%s %s has no unit, so it means milliseconds; "
+				"write %sms, or %ss for seconds\n",
+				o->name, value, value, value);
+	}
 }
 
 static int lbctl_take_option(struct lb_call *c, int option)
@@ -315,7 +344,7 @@ static int lbctl_parse_wait(struct lb_call *c, char *const *given, int count)
 	if (lb_units_parse_ms(time, &c->wait_ms) || c->wait_ms > WAIT_MAX_MS)
 		return lbctl_refuse(time, ": expected a time like 30s or 5min, 7 days at most");
 	/* A bare number means milliseconds, which nobody would wait for. */
-	if (c->wait_ms && !time[strspn(time, "0123456789")])
+	if (lbctl_lacks_unit(time))
 		return lbctl_refuse(time, ": the time needs a unit, as in 30s or 5min");
 	if (is_leave)
 		return 0;
@@ -398,5 +427,6 @@ int main(int argc, char **argv)
 		lb_print_version("lbctl");
 		return LB_CTL_FINE;
 	}
+	lbctl_warn_of_units(&c);
 	return lb_call_run(&c);
 }

@@ -32,6 +32,9 @@ static void check_row(const struct lb_schema_block *block, const struct lb_schem
 	if (!key->name[0] ||
 	    strspn(key->name, "abcdefghijklmnopqrstuvwxyz0123456789_") != strlen(key->name))
 		fail_msg("%s is not in snake_case", key->name);
+	/* A bare number means milliseconds. Only the name tells that, because no warning does. */
+	if (key->type == LB_SCHEMA_MS && strcmp(strrchr(key->name, '_') ?: "", "_ms") != 0)
+		fail_msg("%s is a time, but does not end in _ms", key->name);
 	if (!key->help || !key->help[0] || key->help[strlen(key->help) - 1] != '.')
 		fail_msg("the help of %s is no sentence", key->name);
 	if ((ranged || text) && key->max <= key->min)
