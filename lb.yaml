@@ -6,6 +6,10 @@
 
 access_log: stdout            # one line for each connection that has ended; or off, syslog, a file
 
+defaults:
+  timeouts:
+    upgrade_drain_ms: 7d      # after an upgrade, the old daemon serves its TLS connections so long
+
 rules:
   # Three HTTP backends; the first gets five of seven connections.
   - name: web

@@ -4,6 +4,10 @@
 
 access_log: stdout
 
+defaults:
+  timeouts:
+    upgrade_drain_ms: 7d      # after an upgrade, the old daemon serves its TLS connections so long
+
 rules:
   # Clients speak TLS, the backend does not.
   - name: terminate

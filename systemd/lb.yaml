@@ -8,6 +8,10 @@
 # One line for each connection that has ended. Under systemd, stdout goes to the journal.
 access_log: stdout
 
+defaults:
+  timeouts:
+    upgrade_drain_ms: 7d      # after an upgrade, the old daemon serves its TLS connections so long
+
 rules:
   - name: web
     listen: "0.0.0.0:8080"

@@ -10,6 +10,9 @@ data:
     access_log: stdout
     admin:
       metrics: "0.0.0.0:9091"      # for Prometheus, and load balancers in front; not for others
+    defaults:
+      timeouts:
+        upgrade_drain_ms: 7d       # a replaced pod keeps its TLS connections until it has to stop
     rules:
       - name: web
         listen: "0.0.0.0:8080"

@@ -200,6 +200,14 @@ def test_every_configuration_is_accepted(sandbox):
     assert not refused, "\n".join(refused)
 
 
+def test_tls_connections_of_every_recipe_outlive_an_upgrade():
+    texts = {block.place: block.text for block in docs.all_blocks("yaml")}
+    texts |= {p: p.read_text() for p in [*ROOT.glob("*.yaml"), *ROOT.glob("samples/*.yaml")]}
+    assert not [place for place, text in texts.items()
+                if re.search(r"\b(backend_)?tls:\s+\W*(cert|ca|enabled)", text)
+                and "upgrade_drain_ms: 7d" not in text]
+
+
 def test_every_lbctl_command_in_the_text_exists():
     known = set(re.findall(r"^  ([a-z]+)", run(LBCTL, "--help").stdout, re.M))
     unknown = {f"{path.name}: lbctl {word}" for path in docs.DOCUMENTS

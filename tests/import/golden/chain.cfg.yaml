@@ -10,7 +10,7 @@ rules:
   #   frontend
   - name: outer
     listen: "0.0.0.0:443"
-    timeouts: {handshake_ms: 1h, inspect_ms: 3s, idle_ms: 10min}
+    timeouts: {handshake_ms: 1h, inspect_ms: 3s, upgrade_drain_ms: 7d, idle_ms: 10min}
     missing_close_notify: fin
     routes:
       - name: h2

@@ -67,7 +67,7 @@ rules:
       ciphers: system
       groups: system
       session_cache: 20000
-    timeouts: {handshake_ms: 1h}
+    timeouts: {handshake_ms: 1h, upgrade_drain_ms: 7d}
     backends:
       - {name: a, addr: "10.0.0.1:443"}
     backend_tls: {ignore_verify: true, send_name: none, min_version: 1.3, alpn: none}

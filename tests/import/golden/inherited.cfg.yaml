@@ -37,6 +37,7 @@ rules:
     balance: least_connections
     sticky: {ttl_ms: 1h, max_clients: 1024}
     backend_tls: {ignore_verify: true, send_name: none, min_version: 1.0, alpn: none}
+    timeouts: {upgrade_drain_ms: 7d}
     health_check: {path: /own, tls_settings: {ignore_verify: true, min_version: 1.0}, tls: true}
     missing_close_notify: fin
 

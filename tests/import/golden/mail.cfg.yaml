@@ -43,7 +43,7 @@ rules:
       session_cache: 20000
       client_ca: /etc/ssl/ca.pem
       client_auth: optional
-    timeouts: {handshake_ms: 1h}
+    timeouts: {handshake_ms: 1h, upgrade_drain_ms: 7d}
     backends:
       - name: a
         addr: "10.0.0.3:993"

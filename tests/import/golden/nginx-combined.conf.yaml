@@ -50,7 +50,7 @@ rules:
 
   - name: port-993
     listen: "0.0.0.0:993"
-    timeouts: {inspect_ms: 30s, idle_ms: 10min}
+    timeouts: {inspect_ms: 30s, idle_ms: 10min, upgrade_drain_ms: 7d}
     missing_close_notify: fin
     backend_tls: {send_name: none, min_version: 1.0, ciphers: DEFAULT}
     routes:

@@ -10,7 +10,7 @@ rules:
   #   server
   - name: port-443
     listen: "0.0.0.0:443"
-    timeouts: {handshake_ms: 1min, inspect_ms: 30s}
+    timeouts: {handshake_ms: 1min, inspect_ms: 30s, upgrade_drain_ms: 7d}
     missing_close_notify: fin
     routes:
       - name: refused

@@ -42,4 +42,5 @@ rules:
       half_closed_ms: 1s
       client_closed_ms: 1s
       idle_ms: 10min
+      upgrade_drain_ms: 7d
     missing_close_notify: fin

@@ -64,6 +64,7 @@ rules:
       keepalive_interval_ms: 20s
       keepalive_probes: 10
       idle_ms: 10min
+      upgrade_drain_ms: 7d
     missing_close_notify: fin
     allow_list: ["10.0.0.0/8"]
     deny_list: ["10.1.2.3"]

@@ -3,7 +3,12 @@
 #   left out [other]
 
 defaults:
-  timeouts: {handshake_ms: 1h, connect_ms: 2min, idle_ms: 0, half_closed_ms: 0}
+  timeouts:
+    handshake_ms: 1h
+    connect_ms: 2min
+    idle_ms: 0
+    half_closed_ms: 0
+    upgrade_drain_ms: 7d
   retries: 3
   redispatch: false
   missing_close_notify: fin

@@ -15,6 +15,7 @@
 #include "tools/lb-import/nginx/nginx.h"
 #include "tools/lb-import/print.h"
 #include "tools/lb-import/refusals.h"
+#include "tools/lb-import/shared.h"
 #include "tools/lb-import/shorten.h"
 #include "tools/lb-import/verify.h"
 
@@ -149,6 +150,7 @@ static enum lb_import_result import_run(struct lb_job *job, const struct lb_impo
 	lb_affinity(job);
 	lb_listeners_settle(job);
 	lb_refusals_settle(job);
+	lb_shared_upgrade_drain(job);
 	if (import_has_rules(job))
 		lb_verify(job);
 	lb_files_note_hidden(job);

@@ -167,6 +167,25 @@ void lb_shared_drain(const struct lb_stmt *s, uint64_t ms)
 		lb_shared_limit(rule, "timeouts.drain_ms", s, ms, 7 * LB_DAY);
 }
 
+static bool shared_has_tls(const struct lb_node *pool)
+{
+	const struct lb_node *routes = lb_node_get(pool, "routes");
+
+	lb_node_each (route, routes)
+		if (shared_has_tls(route))
+			return true;
+	return lb_node_get(pool, "tls") || lb_node_get(pool, "backend_tls");
+}
+
+void lb_shared_upgrade_drain(struct lb_job *job)
+{
+	const struct lb_node *rules = lb_node_get(job->root, "rules");
+
+	lb_node_each (rule, rules)
+		if (shared_has_tls(rule) && !lb_node_get(rule, "timeouts.drain_ms"))
+			lb_node_time(rule, "timeouts.upgrade_drain_ms", 7 * LB_DAY);
+}
+
 void lb_shared_source_hash(struct lb_node *pool, const struct lb_stmt *s)
 {
 	lb_node_word(pool, "balance", "source_hash");

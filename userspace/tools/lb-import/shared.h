@@ -33,6 +33,8 @@ void lb_shared_limit(struct lb_node *map, const char *path, const struct lb_stmt
 		     uint64_t max_ms);
 /* Gives all rules the time for which <s> lets connections go on at a stop. */
 void lb_shared_drain(const struct lb_stmt *s, uint64_t ms);
+/* Without such a limit, an old process keeps its connections. Here only those with TLS stay. */
+void lb_shared_upgrade_drain(struct lb_job *job);
 /* Sets `balance: source_hash`. */
 void lb_shared_source_hash(struct lb_node *pool, const struct lb_stmt *s);
 /* Sets `source: client`. */
