@@ -42,6 +42,7 @@
 #include "kernel/xdp/hook.h"
 #include "service/files.h"
 #include "service/instance.h"
+#include "service/last_words.h"
 #include "service/rendezvous.h"
 #include "tls/check.h"
 #include "udp/table/store.h"
@@ -341,6 +342,7 @@ static enum exit_code main_run(const struct lb_config *config, const struct opti
 			       : EXIT_SYSTEM;
 	}
 	lb_listen_fds_free(&handed);
+	lb_last_words_say("");
 	code = lb_run_serve(&r) ? EXIT_FINE : EXIT_CUT;
 	return r.starts_again ? EXIT_AGAIN : code;
 }
@@ -441,6 +443,8 @@ static void main_queue_notices(const struct lb_config_notices *notices, const ch
 	lb_config_notices_print(notices, path, out);
 	if (fclose(out) || !text)
 		return;
+	if (notices->errors)
+		lb_last_words_say(text);
 	for (const char *at = text, *end; (end = strchr(at, '\n')); at = end + 1)
 		lb_log_queue_put(at, (size_t)(end + 1 - at));
 }
@@ -525,8 +529,10 @@ static enum exit_code main_start_again(char **argv)
 int main(int argc, char **argv)
 {
 	struct options o = {.argv = argv};
+	char error[LB_LOG_LAST_MAX];
 	enum exit_code code;
 
+	lb_last_words_inherit();
 	if (main_parse_options(argc, argv, &o))
 		return EXIT_USAGE;
 	if (!o.config)
@@ -537,6 +543,8 @@ int main(int argc, char **argv)
 		lb_pin_service_claim();
 	lb_log_queue_open();
 	code = main_act(&o);
+	lb_log_last_error(error);
+	lb_last_words_say(error);
 	lb_log_queue_close();
 	return code == EXIT_AGAIN ? main_start_again(argv) : code;
 }

@@ -28,7 +28,7 @@
 
 #define LB_ADMIN_STATES_MAX 256u
 #define LB_ADMIN_FLOWS_MAX  131072u
-#define LB_ADMIN_WHY_MAX    160
+#define LB_ADMIN_WHY_MAX    512
 
 enum lb_admin_verb {
 #define LB_COMMAND(symbol, name, rights, needs, options, answer, show, help) LB_ADMIN_##symbol,

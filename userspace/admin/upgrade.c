@@ -3,6 +3,7 @@
  * Answers `upgrade`: starts a new daemon that takes over from this one, and reports the result.
  * After a failure, this file must never leave a new daemon running.
  */
+#include <limits.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/wait.h>
@@ -12,6 +13,7 @@
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "base/notify.h"
+#include "service/last_words.h"
 #include "service/service.h"
 #include "service/spawn.h"
 
@@ -30,6 +32,8 @@ static void upgrade_drop(struct lb_admin_job *job)
 	struct work *w = job->work;
 
 	lb_cleanup_close(&w->next.fd);
+	if (w->next.passed)
+		close(w->next.passed);
 }
 
 static void upgrade_succeed(struct lb_admin_job *job, pid_t pid)
@@ -45,34 +49,44 @@ static void upgrade_succeed(struct lb_admin_job *job, pid_t pid)
 				    "it has been taken over, and there is no memory to say more");
 }
 
-static void upgrade_fail_with(struct lb_admin_job *job, const char *what)
+/* <cause> may be empty. If it ends a line, it has the errors of a file, which are logged already. */
+static void upgrade_fail_with(struct lb_admin_job *job, const char *what, const char *cause)
 {
-	char why[LB_ADMIN_WHY_MAX + 64];
+	size_t length = strlen(cause);
+	bool is_list = length && cause[length - 1] == '\n';
+	LB_AUTO_FREE char *why = NULL;
 
-	(void)snprintf(why, sizeof(why), "the new daemon %s; this one serves on", what);
-	lb_err("upgrade: %s", why);
+	if (asprintf(&why, "the new daemon %s%s%s; this one serves on%s%s", what,
+		     length && !is_list ? ": " : "", is_list ? "" : cause, is_list ? ":\n" : "",
+		     is_list ? cause : "") < 0) {
+		why = NULL;
+		lb_admin_job_refuse(job, "out of memory");
+		return;
+	}
+	lb_err("upgrade: %.*s", (int)strcspn(why, "\n") - is_list, why);
 	lb_admin_job_refuse(job, why);
 }
 
 static void upgrade_tell_end(struct lb_admin_job *job, const struct work *w)
 {
-	const char *reason = lb_service_takeover_failure(job->opts->service, w->failures);
+	const char *cause = lb_service_takeover_failure(job->opts->service, w->failures);
+	LB_AUTO_FREE char *last_words = lb_last_words_read(&w->next);
 	int status = w->next.status;
-	char what[LB_ADMIN_WHY_MAX];
+	char what[64];
 
-	if (!*reason)
-		reason = "the log tells why";
+	/* This daemon knows best why it has ended a takeover. Otherwise it knows at most a part. */
+	if (last_words && !strncmp(last_words, cause, strlen(cause)))
+		cause = last_words;
 	if (status < 0)
-		(void)snprintf(what, sizeof(what), "has ended: %s", reason);
+		(void)snprintf(what, sizeof(what), "has ended");
 	else if (WIFSIGNALED(status))
-		(void)snprintf(what, sizeof(what), "was ended by signal %d: %s", WTERMSIG(status),
-			       reason);
+		(void)snprintf(what, sizeof(what), "was ended by signal %d", WTERMSIG(status));
 	else if (WEXITSTATUS(status) == 1)
-		(void)snprintf(what, sizeof(what), "refuses its configuration: the log tells why");
+		(void)snprintf(what, sizeof(what), "refuses its configuration");
 	else
-		(void)snprintf(what, sizeof(what), "has ended with exit code %d: %s",
-			       WEXITSTATUS(status), reason);
-	upgrade_fail_with(job, what);
+		(void)snprintf(what, sizeof(what), "has ended with exit code %d",
+			       WEXITSTATUS(status));
+	upgrade_fail_with(job, what, *cause ? cause : "the log tells why");
 }
 
 static void upgrade_on_look(struct lb_admin_job *job)
@@ -97,7 +111,7 @@ static void upgrade_on_look(struct lb_admin_job *job)
 		 */
 		lb_spawn_kill(&w->next);
 		lb_service_unclaim_commit(s);
-		upgrade_fail_with(job, "took too long");
+		upgrade_fail_with(job, "took too long", "");
 	} else {
 		lb_admin_job_wait(job, LOOK_MS, upgrade_on_look);
 	}
@@ -122,12 +136,12 @@ void lb_admin_answer_upgrade(struct lb_admin_job *job)
 		return;
 	w->failures = lb_service_takeover_failures(job->opts->service);
 	w->next = (struct lb_spawn){binary, self->argv, "--takeover", lb_notify_is_heard()};
+	lb_last_words_expect(&w->next);
 	err = lb_spawn(&w->next);
 	if (err) {
-		char why[LB_ADMIN_WHY_MAX];
+		char why[PATH_MAX + 64];
 
-		(void)snprintf(why, sizeof(why), "%.100s cannot be started: %s", binary,
-			       strerror(-err));
+		(void)snprintf(why, sizeof(why), "%s cannot be started: %s", binary, strerror(-err));
 		lb_admin_job_refuse(job, why);
 		return;
 	}

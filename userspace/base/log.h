@@ -66,7 +66,7 @@ int lb_log_flush(void);
  * The text of the last line of level error, without time and level; "" when there was none. Any
  * thread. There is room for the path of a file, the place in it, and a long explanation.
  */
-#define LB_LOG_LAST_MAX 768
+#define LB_LOG_LAST_MAX 2048
 void lb_log_last_error(char ret[LB_LOG_LAST_MAX]);
 /* lb_log_last_error() returns "" from now on, until the next error. */
 void lb_log_forget_error(void);

@@ -153,7 +153,7 @@ struct lb_service {
 	 * Why the last takeover has failed. The main thread writes the text before it raises
 	 * <failures>.
 	 */
-	char failure[160];
+	char failure[256];
 	uint32_t failures; /* atomic: how many takeovers have failed */
 };
 

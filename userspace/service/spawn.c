@@ -3,6 +3,7 @@
 #include "service/spawn.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <poll.h>
 #include <sched.h>
 #include <signal.h>
@@ -70,19 +71,21 @@ static char **spawn_arguments(const struct lb_spawn *p)
 
 struct execution {
 	char **args, **env;
-	int err;
+	int passed, err;
 };
 
 /* Runs in the new process, but in our memory, while the calling thread waits. */
 static int spawn_execute(void *arg)
 {
 	struct execution *e = arg;
+	bool passes = e->passed && dup2(e->passed, LB_SPAWN_PASSED_FD) >= 0 &&
+		      !fcntl(LB_SPAWN_PASSED_FD, F_SETFD, 0);
 	sigset_t none;
 
 	sigemptyset(&none);
 	sigprocmask(SIG_SETMASK, &none, NULL);
 	/* Our own descriptors are close-on-exec. Libraries may forget that. */
-	closefrom(STDERR_FILENO + 1);
+	closefrom((passes ? LB_SPAWN_PASSED_FD : STDERR_FILENO) + 1);
 	execve(e->args[0], e->args, e->env);
 	e->err = -errno;
 	return EXIT_FAILURE;
@@ -94,7 +97,7 @@ int lb_spawn(struct lb_spawn *p)
 	int flags = CLONE_VM | CLONE_VFORK | CLONE_PIDFD | (p->sibling ? CLONE_PARENT : 0);
 	LB_AUTO_FREE char **args = spawn_arguments(p), **env = spawn_environment(p->variable);
 	LB_AUTO_FREE char *stack = malloc(STACK_BYTES);
-	struct execution e = {args, env};
+	struct execution e = {args, env, p->passed};
 
 	p->fd = p->status = -1;
 	if (!args || !env || !stack)

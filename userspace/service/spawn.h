@@ -6,6 +6,8 @@
 #include <stdbool.h>
 #include <sys/types.h>
 
+#define LB_SPAWN_PASSED_FD 3
+
 struct lb_spawn {
 	/* Set by the caller: */
 	const char *binary;
@@ -17,6 +19,7 @@ struct lb_spawn {
 	 */
 	bool sibling;
 	char *variable; /* NAME=VALUE for its environment, or NULL */
+	int passed;     /* a descriptor that it gets as LB_SPAWN_PASSED_FD; 0: none */
 	/* Results: */
 	pid_t pid;
 	int fd;     /* owned: a pidfd */

@@ -802,6 +802,11 @@ def test_an_upgrade_that_fails_says_why(served, folder):
     served.configure(config(one(nonsense=1)))
     refused = served.lbctl("upgrade")
     assert refused.returncode == 1 and "refuses its configuration" in refused.stderr, refused
+    assert "rules[0].nonsense: unknown key" in refused.stderr, refused
+    log = folder.joinpath(*["deep" * 50] * 5)
+    served.configure(config(one()) | {"access_log": str(log)})
+    refused = served.lbctl("upgrade")
+    assert f"access_log: {log}: No such file or directory; this one serves on" in refused.stderr
     served.config.write_text(good)
 
 
