@@ -141,7 +141,8 @@ void lb_admin_answer_upgrade(struct lb_admin_job *job)
 	if (err) {
 		char why[PATH_MAX + 64];
 
-		(void)snprintf(why, sizeof(why), "%s cannot be started: %s", binary, strerror(-err));
+		(void)snprintf(why, sizeof(why), "%s cannot be started: %s", binary,
+			       strerror(-err));
 		lb_admin_job_refuse(job, why);
 		return;
 	}

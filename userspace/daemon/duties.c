@@ -14,6 +14,7 @@
 #include "daemon/restart.h"
 #include "daemon/upgrade/takeover.h"
 #include "flow/account/access_log.h"
+#include "service/acl_cut.h"
 #include "service/internal.h"
 
 /* How many messages of the previous daemon lb_run_poll_before() reads at once. */
@@ -75,6 +76,9 @@ void lb_run_poll_before(struct lb_run *r)
 		r->came_ms = lb_clock_ms();
 	if (!lives)
 		lb_takeover_inherit(r->service);
+	if (r->service->took_denied)
+		lb_acl_cut_flows(r->service);
+	r->service->took_denied = false;
 	lb_backends_adopted(r->service->backends);
 	if (lives) {
 		lb_run_note_before(r);

@@ -18,6 +18,7 @@
 #include "daemon/stop.h"
 #include "daemon/upgrade/offer.h"
 #include "flow/account/access_log.h"
+#include "service/acl_cut.h"
 #include "service/instance.h"
 #include "service/internal.h"
 #include "service/rendezvous.h"
@@ -191,8 +192,10 @@ static void ending_drain(struct lb_run *r)
 		if (!lb_service_state(service).stop && !service->shares &&
 		    ending_successor_stops(r))
 			lb_stop_step(service, LB_ON_DRAIN);
-		if (lb_service_is_former(service))
+		if (lb_service_is_former(service)) {
 			ending_follow_log(service, &log);
+			lb_acl_cut_follow(service);
+		}
 		ending_notify_draining(r, &tell_ms);
 		if (r->before)
 			lb_run_poll_before(r);

@@ -23,6 +23,7 @@
 #include "daemon/stop.h"
 #include "daemon/upgrade/offer.h"
 #include "daemon/upgrade/takeover.h"
+#include "service/acl_cut.h"
 #include "service/edit_queue.h"
 #include "service/files.h"
 #include "service/instance.h"
@@ -259,6 +260,8 @@ bool lb_run_serve(struct lb_run *r)
 		lb_warn("`lbctl upgrade` will not work: out of memory");
 	run_catch_up(r);
 	lb_run_note_before(r);
+	lb_acl_cut_publish(r->service);
+	lb_acl_cut_flows(r->service);
 	run_look_at_named_files(r, true);
 	lb_path_watch_tell(r->paths, r->service);
 	lb_info("ready: %s, %s", LB_COUNTED(r->service->config->rules_count, "rule"),

@@ -19,6 +19,7 @@
 #include "config/load.h"
 #include "daemon/upgrade/release.h"
 #include "flow/account/access_log.h"
+#include "service/acl_cut.h"
 #include "service/edit_queue.h"
 #include "service/instance.h"
 #include "service/internal.h"
@@ -188,6 +189,8 @@ void lb_stop_free(struct lb_service **ps)
 	/* The stop of the service waits for a former daemon, and so for its last lines. */
 	if (lb_service_is_former(s))
 		lb_access_log_close(&s->access_log);
+	else if (lb_service_is_up(s))
+		lb_acl_cut_withdraw(s);
 	lb_instance_unlock(&s->instance);
 	lb_place_release(&s->place);
 	lb_rendezvous_close(&s->rendezvous, lb_service_is_up(s) && !lb_service_is_former(s));

@@ -23,6 +23,7 @@
 #include "config/shared.h"
 #include "flow/visit.h"
 #include "service/access_log.h"
+#include "service/acl_cut.h"
 #include "service/addresses.h"
 #include "service/changes.h"
 #include "service/cluster.h"
@@ -353,6 +354,7 @@ static void reload_commit(struct plan *p)
 		if (c->admission.acl_changed && c->rule->acl)
 			reload_check_flows(s, c);
 	}
+	lb_acl_cut_publish(s);
 	LB_PARTS_CALL(s, opening, settle);
 }
 

@@ -8,17 +8,20 @@ import time
 import pytest
 
 from lbtest import tls
+from lbtest.daemon import rule
+from lbtest.lane import skip_without
+from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR
 from lbtest.process import wait_until
 from lbtest.takeover import take_over, wait_ended
-from lbtest.tls_rule import AT, ca, echo, pair, ping, serve, start  # all but two are fixtures
+from lbtest.tls_rule import AT, BACK, ca, echo, pair, ping, serve, start  # most are fixtures
 
 LONG = {"drain_ms": 100, "upgrade_drain_ms": "3h"}
 
 
 @pytest.fixture
 def upgrade(request):
-    def make(d):
-        new = take_over(d)
+    def make(d, config=None):
+        new = take_over(d, config)
         request.addfinalizer(new.kill)
         return new
     return make
@@ -132,6 +135,55 @@ def test_an_old_daemon_answers_a_request_during_which_its_last_flow_ends(held, u
         assert new.ctl("flows")["older"]  # so it has read the earlier request too
         client.close()
         assert json.loads(replies.readline())["ok"]
+    wait_ended(old)
+    new.stop()
+
+
+def denying(d, clients, cut=True):
+    config = json.loads(d.config.read_text())
+    config["rules"][0].update(deny_list=clients, acl_cut_existing=cut)
+    return config
+
+
+def test_a_reload_cuts_denied_clients_in_all_old_daemons(net, ca, held, upgrade):
+    first, client = held(LONG)
+    second = upgrade(first)
+    with tls.connect(net, AT, tls.client_context(ca.cert)) as other:
+        ping(other)
+        new = upgrade(second)
+        for spared in denying(new, [CLIENT_ADDR[4]], cut=False), denying(new, ["192.0.2.1"]):
+            new.configure(spared)
+            new.ctl("reload")
+            outlives_drain_ms(client)
+        new.configure(denying(new, [CLIENT_ADDR[4]]))
+        new.process.signal(signal.SIGHUP)
+        for old in first, second:
+            wait_ended(old)
+    assert [f["reason"] for f in new.flows()] == ["acl_denied"] * 2
+    new.stop()
+    assert not new.admin_socket.parent.exists()
+
+
+def test_an_upgrade_cuts_a_denied_client_in_the_old_daemon(held, upgrade):
+    old, _ = held(LONG)
+    new = upgrade(old, denying(old, [CLIENT_ADDR[4]]))
+    wait_ended(old)
+    assert [f["reason"] for f in old.flows()] == ["acl_denied"]
+    new.stop()
+
+
+@pytest.mark.parametrize("carrier", ["relay", "graft"])
+def test_an_upgrade_cuts_a_denied_client_that_moves(net, daemon, upgrade, carrier):
+    backend = (BACKEND_ADDR[4], BACK)
+    old = daemon({"workers": 1, "acceleration": carrier,
+                  "rules": [rule("r", "%s:%d" % AT, ["%s:%d" % backend])]}).start()
+    skip_without(carrier, old)
+    with net.call(BACKEND, socket.create_server, backend), \
+            net.call(CLIENT, socket.create_connection, AT):
+        wait_until(lambda: [f["carrier"] for f in old.ctl("flows")["flows"]] == [carrier], 10,
+                   "the flow is on its path")
+        new = upgrade(old, denying(old, [CLIENT_ADDR[4]]))
+        wait_until(lambda: [f["reason"] for f in new.flows()] == ["acl_denied"], 10, "it is cut")
     wait_ended(old)
     new.stop()
 

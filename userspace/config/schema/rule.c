@@ -938,7 +938,7 @@ static const struct lb_schema_key rule_keys[] = {
 		 "`false` the kernel drops their first packet, which costs less."},
 	{"acl_cut_existing", BOOL(lb_rule_config, acl_cut_existing), .def = "false", EVERY_PATH,
 	 TCP_UDP,
-	 .help = "When a reload denies a client, also reset its open connections. With `false` "
-		 "they continue."},
+	 .help = "When a reload or an upgrade denies a client, also reset its open connections. "
+		 "With `false` they continue."},
 };
 const struct lb_schema_block lb_schema_rule = {KEYS(rule_keys)};

@@ -20,6 +20,7 @@
 #include "base/log.h"
 #include "daemon/upgrade/waiters.h"
 #include "daemon/upgrade/wire.h"
+#include "service/acl_cut.h"
 #include "service/internal.h"
 #include "tcp/session/handover.h"
 #include "tcp/session/session.h"
@@ -454,6 +455,7 @@ bool lb_takeover_flow_take(struct lb_service *s, struct lb_takeover_message *m)
 					   : takeover_flows_decode(m, &g.h)))
 		return false;
 	g.rule = lb_handover_rule(s->rules, s->rules_count, g.h);
+	s->took_denied |= g.rule && lb_acl_cut_ends(g.rule, &g.h->client);
 	if (g.rule && !lb_service_is_gone(s, g.rule->index))
 		lb_workers_do(&s->workers[s->next_worker++ % s->workers_count], 1,
 			      takeover_flows_resume, &g);
