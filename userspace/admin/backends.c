@@ -236,7 +236,7 @@ static void backends_change(struct lb_admin_job *job)
 
 static void backends_list_asked(struct lb_admin_job *job)
 {
-	const struct lb_rule *only = lb_target_find_rule(job->opts->backends, job->request.rule);
+	const struct lb_rule *only = lb_backends_find_rule(job->opts->backends, job->request.rule);
 
 	if (job->request.rule && !only)
 		lb_admin_text_refuse(&job->reply, "no such rule");

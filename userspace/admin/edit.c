@@ -349,7 +349,7 @@ static void edit_on_removed(void *arg, const struct lb_target *t)
 
 static void edit_see_removed(struct lb_admin_job *job)
 {
-	const struct lb_rule *rule = lb_target_find_rule(job->opts->backends, job->request.rule);
+	const struct lb_rule *rule = lb_backends_find_rule(job->opts->backends, job->request.rule);
 
 	(void)json_object_set_new(job->head, "flows", json_integer(0));
 	edit_visit(job, true, edit_on_removed);

@@ -152,26 +152,15 @@ static int target_find_in_rule(const struct lb_target_search *s, const struct lb
 	return err == -ENOENT ? target_find_unresolved(s, rule) : err;
 }
 
-struct lb_rule *lb_target_find_rule(const struct lb_backends *b, const char *name)
-{
-	struct lb_rule *rules;
-	size_t count = lb_backends_rules(b, &rules);
-
-	for (size_t i = 0; name && i < count; i++)
-		if (lb_backends_is_served(b, i) && !strcmp(rules[i].config->name, name))
-			return &rules[i];
-	return NULL;
-}
-
 int lb_targets_find(const struct lb_target_search *s, const char **why)
 {
-	const struct lb_rule *only = lb_target_find_rule(s->backends, s->rule);
+	const struct lb_rule *only = lb_backends_find_rule(s->backends, s->rule);
 	struct lb_rule *rules;
 	size_t count = lb_backends_rules(s->backends, &rules);
 	int err = -ENOENT;
 
 	/* A rule is often named after its servers: `drain web` may just lack its backend. */
-	if (s->rule ? !only : lb_target_find_rule(s->backends, s->name) != NULL) {
+	if (s->rule ? !only : lb_backends_find_rule(s->backends, s->name) != NULL) {
 		*why = s->rule ? "no such rule"
 			       : "that is the name of a rule: add a backend, or give the server "
 				 "with its port";

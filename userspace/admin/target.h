@@ -20,8 +20,6 @@ struct lb_target_search {
 
 /* Returns 0; or -ENOENT, -EINVAL or -ENOMEM with a static sentence in *why. */
 int lb_targets_find(const struct lb_target_search *search, const char **why);
-/* Finds the rule or SNI route with <name>, which may be NULL. */
-struct lb_rule *lb_target_find_rule(const struct lb_backends *b, const char *name);
 
 /* Returns "rule", "backend" and perhaps "name" of <t>, for a reply. NULL: out of memory. */
 json_t *lb_target_to_json(const struct lb_target *t);

@@ -155,11 +155,15 @@ static uint64_t pool_next_id(void)
 	return __atomic_add_fetch(&last, 1, __ATOMIC_RELAXED);
 }
 
-static uint8_t pool_first_state(const struct lb_rule_config *rule, const struct lb_pool_entry *e)
+/* Gives <b> the state of a new backend, and the bits <more>. */
+static void pool_set_first_state(struct lb_backend *b, const struct lb_rule_config *rule,
+				 uint8_t more)
 {
-	bool unknown = lb_config_awaits_check(rule, &e->config);
+	bool awaited = lb_config_awaits_check(rule, b->config);
 
-	return (uint8_t)(e->out | (unknown ? LB_BACKEND_DOWN : 0));
+	__atomic_store_n(&b->awaited, awaited, __ATOMIC_RELEASE);
+	__atomic_store_n(&b->out, (uint8_t)(b->entry->out | more | (awaited ? LB_BACKEND_DOWN : 0)),
+			 __ATOMIC_RELAXED);
 }
 
 int lb_pool_new_backend(struct lb_pool_entry *entry, const struct lb_rule_config *rule,
@@ -183,7 +187,7 @@ int lb_pool_new_backend(struct lb_pool_entry *entry, const struct lb_rule_config
 	b->whole_weight = b->weight = entry->whole_weight;
 	b->backup = config->backup;
 	b->limit = pool_limit_of(rule, config);
-	b->out = pool_first_state(rule, entry);
+	pool_set_first_state(b, rule, 0);
 	b->holders = 1;
 	lb_list_init(&b->node);
 	pthread_mutex_init(&b->network.lock, NULL);
@@ -314,8 +318,7 @@ void lb_pool_reset_entry(struct lb_pool_entry *entry, const struct lb_rule_confi
 		if (b->entry != entry)
 			continue;
 		b->weight = b->whole_weight = lb_backend_whole_weight(b, entry->whole_weight);
-		__atomic_store_n(&b->out, pool_first_state(rule, entry) | LB_BACKEND_LEFT,
-				 __ATOMIC_RELAXED);
+		pool_set_first_state(b, rule, LB_BACKEND_LEFT);
 		lb_causes_follow(b);
 	}
 	pthread_mutex_unlock(&pool->lock);
@@ -600,7 +603,8 @@ static struct lb_backend *pool_make_left(struct lb_pool *pool, const struct lb_r
 		return NULL;
 	if (!lb_pool_new_backend(entry, rule, addr, true, &b)) {
 		pthread_mutex_lock(&pool->lock);
-		b->out |= LB_BACKEND_LEFT;
+		/* It is never checked, so it must not look as if it had failed. */
+		b->out = entry->out | LB_BACKEND_LEFT;
 		lb_causes_follow(b);
 		lb_list_append(&pool->left, &b->node);
 		pthread_mutex_unlock(&pool->lock);

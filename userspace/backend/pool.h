@@ -136,6 +136,7 @@ struct lb_backend {
 	uint32_t limit;  /* connections it may have; 0: no limit */
 	uint8_t out;     /* atomic: enum lb_backend_out; 0: it gets new flows */
 	bool found_down; /* atomic: LB_BACKEND_DOWN is from a check, not `initial: unknown` */
+	bool awaited;    /* atomic: it has LB_BACKEND_DOWN only until its first check has ended */
 	_Atomic bool same_host;     /* its bytes may skip TCP: see kernel/same_host/same_host.h */
 	struct lb_sources *sources; /* atomic: own addresses for connections to it */
 	struct lb_sources *sources_made; /* all that were ever set, see source.h */
@@ -362,6 +363,11 @@ static inline bool lb_backend_is_unproven(const struct lb_backend *b)
 static inline bool lb_backend_is_only_ejected(const struct lb_backend *b)
 {
 	return __atomic_load_n(&b->out, __ATOMIC_RELAXED) == LB_BACKEND_EJECTED;
+}
+
+static inline bool lb_backend_is_awaited(const struct lb_backend *b)
+{
+	return __atomic_load_n(&b->awaited, __ATOMIC_ACQUIRE);
 }
 
 static inline bool lb_backend_is_eligible(const struct lb_backend *b)

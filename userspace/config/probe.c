@@ -162,7 +162,8 @@ bool lb_config_awaits_check(const struct lb_rule_config *rule, const struct lb_b
 {
 	return lb_config_is_checked(rule, b) &&
 	       (rule->health_check.initial == LB_HEALTH_CHECK_INITIAL_UNKNOWN ||
-		b->origin == LB_BACKEND_ADDED_NOW || b->origin == LB_BACKEND_BACK_NOW);
+		rule->health_check.role || b->origin == LB_BACKEND_ADDED_NOW ||
+		b->origin == LB_BACKEND_BACK_NOW);
 }
 
 const struct lb_backend_config *lb_config_find_own_check(const struct lb_rule_config *rule,

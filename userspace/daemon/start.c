@@ -96,6 +96,8 @@ static int start_build_rules(struct start *start)
 		return -ENOMEM;
 	opts.rules = s->rules;
 	opts.ports = s->ports;
+	opts.changed = lb_changes_save_soon;
+	opts.arg = s->changes;
 	err = lb_tls_secrets_new(&s->secrets);
 	if (!err)
 		err = lb_backends_new(&s->backends, &opts);

@@ -18,6 +18,7 @@
 #include "config/load.h"
 #include "service/bans.h"
 #include "service/parts/part.h"
+#include "service/saver.h"
 #include "service/state_file.h"
 #include "tls/check.h"
 
@@ -37,6 +38,8 @@ struct lb_saved_changes {
 	json_t *pending; /* what the start has yet to apply */
 	bool refused;    /* the file has changes that were not applied, so it is to be kept */
 	bool serves;     /* atomic: the start has ended */
+	/* NULL: there is no <path> */
+	struct lb_saver *saver;
 
 	pthread_mutex_t saving; /* guards the file, and the two members below */
 	bool has_written;
@@ -45,6 +48,7 @@ struct lb_saved_changes {
 	pthread_mutex_t lock; /* guards the members below; never held while waiting */
 	size_t count;         /* of the edits and overrides at the last save */
 	json_t *overrides;    /* those of the last save */
+	bool has_failed;      /* <problem> is about the last write */
 	char problem[LB_CHANGES_PROBLEM_MAX];
 };
 
@@ -265,12 +269,15 @@ static int changes_find_path(struct lb_saved_changes *c, const char *configured,
 	return 0;
 }
 
+static bool changes_save_unasked(void *service);
+
 int lb_changes_open(struct lb_service *s, const char *socket, json_t *told)
 {
 	LB_AUTO(lb_config_edits_fini) struct lb_config_edits edits = {0};
 	struct lb_saved_changes *c = s->changes = calloc(1, sizeof(*c));
 	const json_t *root;
 	const char *fault;
+	int err;
 
 	if (!c)
 		return -ENOMEM;
@@ -279,6 +286,9 @@ int lb_changes_open(struct lb_service *s, const char *socket, json_t *told)
 	/* Without the socket, nobody could see the saved changes or undo them. */
 	if (socket && changes_find_path(c, s->config->admin.state_file, socket, s->name))
 		return -ENOMEM;
+	err = c->path ? lb_saver_new(&c->saver, changes_save_unasked, s) : 0;
+	if (err)
+		return err;
 	/* In a takeover the file may be out of date, so only the previous daemon's word counts. */
 	root = c->pending = lb_service_state(s).role == LB_ROLE_TAKING_OVER ? json_incref(told)
 									    : changes_read(c);
@@ -296,6 +306,7 @@ static void changes_close(struct lb_service *s)
 
 	if (!c)
 		return;
+	lb_saver_free(&c->saver);
 	json_decref(c->pending);
 	json_decref(c->overrides);
 	pthread_mutex_destroy(&c->saving);
@@ -361,40 +372,85 @@ static int changes_write(struct lb_saved_changes *c, json_t *root)
 	return err;
 }
 
-/* Saves the changes. If that fails, it says why in <problem> and in the log. */
-static bool changes_save(struct lb_service *s, char problem[LB_CHANGES_PROBLEM_MAX])
+/*
+ * Saves <root> from changes_gather(), with what the parts add. If that fails, it says why in
+ * <problem> and in the log. c->saving is held.
+ */
+static bool changes_store(struct lb_service *s, json_t *root, char problem[LB_CHANGES_PROBLEM_MAX])
 {
-	json_auto_t *root = NULL;
 	struct lb_saved_changes *c = s->changes;
-	bool is_news;
-	size_t count;
+	bool is_news, is_mended;
 	int err = 0;
 
-	pthread_mutex_lock(&c->saving);
-	root = changes_gather(s);
-	count = changes_count(root);
 	if (c->path && !lb_service_successor(s))
 		err = root ? lb_parts_save(s, &(struct lb_parcel){LB_AT_FILE, root})
 				      ?: changes_write(c, root)
 			   : -ENOMEM;
 	if (err)
-		(void)snprintf(
-			problem, LB_CHANGES_PROBLEM_MAX,
-			"the changes made with lbctl will be lost when the daemon ends: %.300s "
-			"cannot be written: %s",
-			c->path, err == -ENOTSUP ? "not a regular file" : strerror(-err));
+		(void)snprintf(problem, LB_CHANGES_PROBLEM_MAX,
+			       "the changes made with lbctl and the health of backends are not "
+			       "saved yet: %.300s cannot be written: %s",
+			       c->path, err == -ENOTSUP ? "not a regular file" : strerror(-err));
 	pthread_mutex_lock(&c->lock);
-	c->count = count;
-	json_decref(c->overrides);
-	c->overrides = json_deep_copy(json_object_get(root, "overrides"));
 	is_news = err && strcmp(c->problem, problem) != 0;
-	if (err || !c->refused)
+	is_mended = !err && c->has_failed && !lb_service_successor(s);
+	c->has_failed = err;
+	if (err || is_mended || !c->refused)
 		(void)snprintf(c->problem, sizeof(c->problem), "%s", err ? problem : "");
 	pthread_mutex_unlock(&c->lock);
-	pthread_mutex_unlock(&c->saving);
 	if (is_news)
 		lb_warn("%s", problem);
+	if (is_mended)
+		lb_info("%s can be written again, and is up to date", c->path);
 	return !err;
+}
+
+/* Saves after a command, a start or a reload, and notes the changes for the next reload. */
+static bool changes_save(struct lb_service *s, char problem[LB_CHANGES_PROBLEM_MAX])
+{
+	json_auto_t *root = NULL;
+	struct lb_saved_changes *c = s->changes;
+	bool saved;
+
+	pthread_mutex_lock(&c->saving);
+	root = changes_gather(s);
+	pthread_mutex_lock(&c->lock);
+	c->count = changes_count(root);
+	json_decref(c->overrides);
+	c->overrides = json_deep_copy(json_object_get(root, "overrides"));
+	pthread_mutex_unlock(&c->lock);
+	saved = changes_store(s, root, problem);
+	pthread_mutex_unlock(&c->saving);
+	if (!saved)
+		lb_changes_save_soon(c);
+	return saved;
+}
+
+/* Saves for the saver. During a takeover that waits, or both daemons might write at once. */
+static bool changes_save_unasked(void *service)
+{
+	json_auto_t *root = NULL;
+	struct lb_service *s = service;
+	struct lb_saved_changes *c = s->changes;
+	char problem[LB_CHANGES_PROBLEM_MAX];
+	bool saved;
+
+	if (!__atomic_load_n(&c->serves, __ATOMIC_ACQUIRE) ||
+	    lb_service_state(s).role == LB_ROLE_FROZEN)
+		return false;
+	pthread_mutex_lock(&c->saving);
+	root = changes_gather(s);
+	saved = changes_store(s, root, problem);
+	pthread_mutex_unlock(&c->saving);
+	return saved;
+}
+
+void lb_changes_save_soon(void *changes)
+{
+	const struct lb_saved_changes *c = changes;
+
+	if (c->saver)
+		lb_saver_ask(c->saver);
 }
 
 bool lb_changes_save(struct lb_service *s, char problem[LB_CHANGES_PROBLEM_MAX])
@@ -485,12 +541,12 @@ void lb_changes_mark(struct lb_service *s)
 	struct lb_saved_changes *c = s->changes;
 	bool takeover = lb_service_state(s).role == LB_ROLE_TAKING_OVER;
 
+	if (!takeover)
+		changes_mark_overrides(s);
 	(void)lb_parts_restore(
 		s, &(struct lb_parcel){takeover ? LB_AT_OFFER : LB_AT_FILE, c->pending});
 	if (takeover)
 		json_decref(LB_TAKE_PTR(c->pending)); /* the previous daemon knows better */
-	else
-		changes_mark_overrides(s);
 }
 
 /* The changes travel twice: the next daemon needs the edits before it builds its rules. */
@@ -540,19 +596,43 @@ static void changes_serve(struct lb_service *s)
 		changes_keep_refused(c);
 	if (!c->path && c->former)
 		(void)lb_state_file_write(c->former, NULL);
+	__atomic_store_n(&c->serves, true, __ATOMIC_RELEASE);
 	(void)changes_save(s, problem);
 	count = c->count + lb_bans_count(s, NULL);
-	__atomic_store_n(&c->serves, true, __ATOMIC_RELEASE);
 	if (count)
 		lb_info("%s made with lbctl %s in force: `lbctl changes` lists them, and `lbctl "
 			"revert` returns to the file",
 			LB_COUNTED(count, "change"), lb_plural(count, "is", "are"));
 }
 
+static int changes_start(struct lb_service *s)
+{
+	int err = s->changes->saver ? lb_saver_start(s->changes->saver) : 0;
+
+	if (err)
+		lb_err("cannot start the thread that writes the state file: %s", strerror(-err));
+	return err;
+}
+
+static void changes_release(struct lb_service *s)
+{
+	if (s->changes->saver)
+		lb_saver_wait(s->changes->saver);
+}
+
+static void changes_halt(struct lb_service *s)
+{
+	if (s->changes && s->changes->saver && lb_saver_stop(s->changes->saver))
+		(void)changes_save_unasked(s);
+}
+
 const struct lb_part lb_part_changes = {
+	.start = changes_start,
 	.serve = changes_serve,
 	.occasions = LB_AT_OFFER | LB_AT_COMMIT,
 	.save = changes_part_save,
 	.restore = changes_part_restore,
+	.release = changes_release,
+	.halt = changes_halt,
 	.close = changes_close,
 };

@@ -27,7 +27,7 @@ struct lb_service;
 
 /*
  * Sets s->changes, and replaces the configuration of <s> by one with the edits of the previous
- * daemon or of the state file. A damaged file is reported and left out, so only -ENOMEM can fail
+ * daemon or of the state file. A damaged file is reported and left out, so only a shortage can fail
  * this. <socket> is the path of the admin socket; NULL: there is none. <told> has the changes of
  * the previous daemon; NULL: it is too old for that.
  */
@@ -44,8 +44,13 @@ void lb_changes_refuse(struct lb_saved_changes *c, const char *what, const char 
  * Returns "edits", "overrides" and the number of "bans" of <rule>, or of all rules if it is NULL.
  */
 json_t *lb_changes_list(struct lb_service *s, const char *rule);
-/* Writes the file. Returns false if that has failed, with a sentence in <problem>. */
+/*
+ * Writes the file. Returns false if that has failed, with a sentence in <problem>. It is then tried
+ * again until it works, and at the stop.
+ */
 bool lb_changes_save(struct lb_service *s, char problem[LB_CHANGES_PROBLEM_MAX]);
+/* Has the file written by service/saver.h, without waiting. <changes> is s->changes. */
+void lb_changes_save_soon(void *changes);
 /* Returns "count" (without bans), "bans", "file" and "problem", for `lbctl status`. */
 json_t *lb_changes_status(struct lb_service *s);
 

@@ -84,6 +84,8 @@ struct lb_service {
 	struct lb_admission_service *admission; /* NULL: the kernel does not help with admission */
 	struct lb_xdp_hook *xdp_hook;           /* loads nothing before its first use */
 	struct lb_saved_changes *changes;
+	struct json_t *saved_health;         /* what the start has yet to apply of it */
+	struct lb_removed_backends *removed; /* NULL: none is kept for flows that are yet to come */
 	struct lb_edit_queue *edit_queue;
 	struct lb_cluster *cluster;                   /* NULL: the cluster is not enabled */
 	struct lb_passing *passing;                   /* NULL: there are no `cluster.addresses` */

@@ -5,6 +5,7 @@ What lbctl has changed survives a reload, an upgrade, a crash and a restart. `ch
 """
 import contextlib
 import json
+import shutil
 
 import pytest
 
@@ -300,8 +301,13 @@ def test_a_change_that_cannot_be_saved_holds_and_warns(net, daemon, servers, fol
         assert done.returncode == 0 and f"{path} cannot be written" in done.stderr
         assert "blue" not in served_by(net, LISTEN)
         path.parent.mkdir()
-        assert not d.lbctl("set", "blue=drain").stderr
+        wait_until(lambda: d.ctl("status")["changes"]["problem"] is None, 30, "another try")
         assert json.loads(path.read_text())["version"] == 1
+        assert not d.lbctl("set", "blue=drain").stderr
+        shutil.rmtree(path.parent)
+        assert "cannot be written" in d.lbctl("set", "red=disabled").stderr
+        path.parent.mkdir()
+    assert "red" in [item["name"] for item in json.loads(path.read_text())["overrides"]]
 
 
 def test_the_state_directory_takes_over_from_the_file_beside_the_socket(net, daemon, servers,

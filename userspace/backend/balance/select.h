@@ -139,10 +139,12 @@ int lb_select_mark(struct lb_select *sel, struct lb_backend *b, uint8_t bit, boo
  */
 void lb_select_mark_only(struct lb_select *sel, struct lb_backend *b, uint8_t bit, bool on);
 void lb_select_weigh_only(struct lb_select *sel, struct lb_backend *b, uint32_t weight);
+/* Like lb_select_mark_only() for LB_BACKEND_DOWN, which lasts until the next result of a check. */
+void lb_select_await_only(struct lb_select *sel, struct lb_backend *b);
 /* Like lb_select_mark_only() for LB_BACKEND_EJECTED. It sets the probation in the same step. */
 void lb_select_eject_only(struct lb_select *sel, struct lb_backend *b, bool on,
 			  enum lb_probation probation);
-/* Builds a new table if one of these three has been called since the last. Returns 0 or -errno. */
+/* Builds a new table if one of these four has been called since the last. Returns 0 or -errno. */
 int lb_select_rebalance(struct lb_select *sel);
 /*
  * Whether the new table must not wait: a backend has come into service, but the present table has
@@ -207,6 +209,8 @@ bool lb_select_accepts_any(struct lb_select *sel, const struct lb_select_ask *as
 bool lb_select_has_full(struct lb_select *sel, const struct lb_select_ask *ask);
 /* Whether a backend is eligible whose tier comes after the one that serves. Any thread. */
 bool lb_select_has_spare_backup(struct lb_select *sel);
+/* Whether a backend may take connections as soon as its first check has passed. Any thread. */
+bool lb_select_awaits_check(struct lb_select *sel);
 /* Whether backups get new connections because no other backend is eligible. Any thread. */
 bool lb_select_serves_backups(struct lb_select *sel);
 

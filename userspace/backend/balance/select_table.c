@@ -227,6 +227,13 @@ void lb_select_mark_only(struct lb_select *sel, struct lb_backend *b, uint8_t bi
 	pthread_mutex_unlock(&sel->changing);
 }
 
+void lb_select_await_only(struct lb_select *sel, struct lb_backend *b)
+{
+	__atomic_store_n(&b->found_down, false, __ATOMIC_RELAXED);
+	__atomic_store_n(&b->awaited, true, __ATOMIC_RELEASE);
+	lb_select_mark_only(sel, b, LB_BACKEND_DOWN, true);
+}
+
 void lb_select_eject_only(struct lb_select *sel, struct lb_backend *b, bool on,
 			  enum lb_probation probation)
 {

@@ -36,6 +36,21 @@ struct lb_select_serving lb_select_serving(struct lb_select *sel)
 	return serving;
 }
 
+bool lb_select_awaits_check(struct lb_select *sel)
+{
+	bool awaits = false;
+
+	select_lock(sel);
+	for (uint32_t i = 0; i < sel->pool->count && !awaits; i++) {
+		const struct lb_backend *b = sel->pool->backends[i];
+
+		awaits = lb_backend_is_awaited(b) &&
+			 !(__atomic_load_n(&b->out, __ATOMIC_RELAXED) & ~LB_BACKEND_DOWN);
+	}
+	select_unlock(sel);
+	return awaits;
+}
+
 bool lb_select_serves_backups(struct lb_select *sel)
 {
 	return lb_select_serving(sel).tier > 0;

@@ -6,7 +6,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "backend/check/health.h"
 #include "backend/check/probe.h"
 #include "backend/source/source.h"
 #include "base/cleanup.h"
@@ -503,7 +502,6 @@ int lb_health_checks_add(struct lb_health_checks *h, const struct lb_rule_config
 	lb_probe_init(&c->probe);
 	lb_timer_init(&c->timer, check_on_due);
 	lb_health_init(&c->health, &c->config);
-	c->health.up = c->health.up && !lb_config_awaits_check(rule, b->config);
 	lb_list_init(&c->wait_node);
 	lb_list_append(&h->checks, &c->all_node);
 	h->hang_ups.backends++;
@@ -571,18 +569,14 @@ int lb_health_checks_renew(struct lb_health_check *c, const struct lb_rule_confi
 	return check_set_setup(c, &setup);
 }
 
-bool lb_health_check_known(const struct lb_health_check *c, bool *up)
+struct lb_health lb_health_check_state(const struct lb_health_check *c)
 {
-	*up = c->health.up;
-	return c->health.asked && !c->health.paused;
+	return c->health;
 }
 
-bool lb_health_check_restore(struct lb_health_check *c, bool up)
+void lb_health_check_set_state(struct lb_health_check *c, struct lb_health state)
 {
-	if (c->health.asked)
-		return false;
-	c->health = (struct lb_health){.up = up, .asked = true};
-	return true;
+	c->health = state;
 }
 
 void lb_health_checks_remove(struct lb_health_check **pc)

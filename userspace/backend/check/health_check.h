@@ -12,6 +12,7 @@
 #ifndef LB_BACKEND_CHECK_HEALTH_CHECK_H
 #define LB_BACKEND_CHECK_HEALTH_CHECK_H
 
+#include "backend/check/health.h"
 #include "backend/pool.h"
 #include "loop/loop.h"
 
@@ -70,16 +71,10 @@ int lb_health_checks_add(struct lb_health_checks *h, const struct lb_rule_config
  */
 int lb_health_checks_renew(struct lb_health_check *c, const struct lb_rule_config *rule,
 			   const struct lb_check_contexts *tls, bool changed);
-/*
- * Whether the state of the backend is known, from a check or another daemon. *up is that state. A
- * pause counts as unknown: another daemon would take it for "down", and might reset the flows.
- */
-bool lb_health_check_known(const struct lb_health_check *c, bool *up);
-/*
- * Takes over the state <up> from another daemon. Returns false, with nothing changed, if the state
- * is known already.
- */
-bool lb_health_check_restore(struct lb_health_check *c, bool up);
+/* Returns the state of the backend. */
+struct lb_health lb_health_check_state(const struct lb_health_check *c);
+/* Replaces that state, without a report. */
+void lb_health_check_set_state(struct lb_health_check *c, struct lb_health state);
 /* Whether this node skips its checks because other nodes report the same state. */
 bool lb_health_check_trusts(const struct lb_health_check *c);
 /*

@@ -167,6 +167,9 @@ static int backend_set_add(const struct lb_backend_set *r, const struct item *p,
 
 	if (!b)
 		return err;
+	/* An address that returns to its name has not been checked meanwhile. */
+	if (b->out & LB_BACKEND_LEFT && lb_config_awaits_check(r->config, p->config))
+		lb_select_await_only(r->rule->select, b);
 	lb_pool_rank(b, at->weight, at->rank);
 	fresh->at[fresh->count++] = b;
 	return err;
@@ -217,6 +220,8 @@ static int backend_set_watch(const struct lb_backend_set *r, const struct held *
 		lb_health_unwatch(old->at[i]);
 		lb_absent_review(old->at[i]);
 		lb_drain_note_removed(r->env->drains, old->at[i]);
+		if (r->env->changed && lb_backend_active(old->at[i]))
+			r->env->changed(r->env->arg);
 	}
 	for (uint32_t i = 0; i < fresh->count; i++) {
 		int one = lb_health_watch(r->env->health, r->rule, fresh->at[i]);

@@ -31,6 +31,8 @@ struct lb_backend_set_env {
 	uint32_t pending; /* number of names whose first look-up has not ended */
 	/* NULL, or called in the loop when the last pending name has been looked up. */
 	void (*ready)(struct lb_backend_set_env *env);
+	void (*changed)(void *arg); /* see lb_backends_opts */
+	void *arg;
 	/* The watch of the first backends has begun. Until then, all of them only seem to be up. */
 	bool has_begun;
 	bool runs; /* the workers run: changes are worth a line in the log */

@@ -204,6 +204,14 @@ static void backends_on_failed(void *arg, const struct lb_rule *rule, struct lb_
 		lb_backend_set_failed(b->sets[rule->index], backend, sign);
 }
 
+static void backends_on_changed(void *arg)
+{
+	const struct lb_backends *b = arg;
+
+	if (b->env.changed)
+		b->env.changed(b->env.arg);
+}
+
 int lb_backends_start(struct lb_backends *b, struct lb_same_host *same_host,
 		      struct lb_peer_health *peer_health, const struct lb_flow_stores *stores)
 {
@@ -211,6 +219,7 @@ int lb_backends_start(struct lb_backends *b, struct lb_same_host *same_host,
 		.loop = b->env.loop,
 		.peer_health = peer_health,
 		.failed = backends_on_failed,
+		.changed = backends_on_changed,
 		.arg = b,
 	};
 	struct lb_drains_opts drains = {.loop = b->env.loop, .stores = stores};
@@ -301,6 +310,14 @@ size_t lb_backends_rules(const struct lb_backends *b, struct lb_rule **rules)
 bool lb_backends_is_served(const struct lb_backends *b, size_t index)
 {
 	return b->sets[index];
+}
+
+struct lb_rule *lb_backends_find_rule(const struct lb_backends *b, const char *name)
+{
+	for (uint32_t i = 0; name && i < b->rules_max; i++)
+		if (b->sets[i] && !strcmp(b->rules[i].config->name, name))
+			return &b->rules[i];
+	return NULL;
 }
 
 struct lb_names *lb_backends_names(const struct lb_backends *b)
@@ -504,6 +521,8 @@ int lb_backends_new(struct lb_backends **ret, const struct lb_backends_opts *opt
 	b->rules_max = opts->rules_max;
 	b->env.graft = opts->graft;
 	b->env.ports = opts->ports;
+	b->env.changed = opts->changed;
+	b->env.arg = opts->arg;
 	lb_timer_init(&b->look, backends_on_look);
 	b->sets = calloc(opts->rules_max + 1, sizeof(struct lb_backend_set *));
 	if (!b->sets)

@@ -21,6 +21,12 @@ struct lb_backends_opts {
 	uint32_t rules_max;           /* size of <rules>: rule->index is less */
 	struct lb_graft_config graft; /* has the range of local ports for grafts */
 	struct lb_port_pool *ports;
+	/*
+	 * Called in the watching thread when a backend has gone down or come up, or has left its
+	 * pool with flows. May be NULL.
+	 */
+	void (*changed)(void *arg);
+	void *arg;
 };
 
 /* Returns 0 or -errno. Free *ret with lb_backends_free(). */
@@ -57,6 +63,8 @@ uint64_t lb_backends_descriptors(const struct lb_backends *b, const struct lb_ru
 size_t lb_backends_rules(const struct lb_backends *b, struct lb_rule **rules);
 /* Whether the rule at <index> is in the configuration. */
 bool lb_backends_is_served(const struct lb_backends *b, size_t index);
+/* Finds the rule or SNI route with <name>, which may be NULL. The watching thread. */
+struct lb_rule *lb_backends_find_rule(const struct lb_backends *b, const char *name);
 struct lb_names *lb_backends_names(const struct lb_backends *b);
 struct lb_drains *lb_backends_drains(const struct lb_backends *b);
 /* Applies drains and the order of backups to adopted flows, without waiting. Any thread. */

@@ -48,8 +48,12 @@ static void ejection_log_returned(const struct lb_rule *rule, const struct lb_ba
 
 void lb_ejection_mark(struct watched *w, bool on, enum lb_probation probation)
 {
+	bool was_unproven = lb_backend_is_unproven(w->backend);
+
 	lb_select_eject_only(w->rule->select, w->backend, on, probation);
 	lb_rebalance_ask(&w->health->rebalancer, &w->rebalance);
+	if (was_unproven != lb_backend_is_unproven(w->backend))
+		lb_health_tell_change(w);
 }
 
 /*

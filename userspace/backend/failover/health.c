@@ -184,6 +184,12 @@ void lb_health_tell_sign(const struct watched *w, enum lb_health_sign sign)
 		opts->failed(opts->arg, w->rule, w->backend, sign);
 }
 
+void lb_health_tell_change(const struct watched *w)
+{
+	if (w->health->opts.changed)
+		w->health->opts.changed(w->health->opts.arg);
+}
+
 static void health_on_answered(void *watcher, const char *cause)
 {
 	const struct watched *w = watcher;
@@ -228,14 +234,14 @@ static void health_on_heard(void *arg)
 const char *lb_health_source(const struct lb_backend *b, char node[LB_WIRE_NAME_MAX])
 {
 	const struct watched *w = b->watch;
+	const struct lb_health_known known = lb_health_known(b);
 	struct lb_peer_result result;
-	bool up;
 
-	if (!w || w->away || !w->check || !lb_health_check_known(w->check, &up))
+	if (!known.asked)
 		return NULL;
 	if (!w->shared || !lb_health_check_trusts(w->check) ||
-	    !lb_peer_health_vouch(w->health->opts.peer_health, w->subject, up, health_now_ms(w),
-				  &result))
+	    !lb_peer_health_vouch(w->health->opts.peer_health, w->subject, known.up,
+				  health_now_ms(w), &result))
 		return "own";
 	memcpy(node, result.node, LB_WIRE_NAME_MAX);
 	return node;
@@ -320,6 +326,17 @@ static void health_mark_checked(struct watched *w, bool up, bool paused)
 {
 	__atomic_store_n(&w->backend->found_down, !up && !paused, __ATOMIC_RELAXED);
 	health_mark(w, LB_BACKEND_DOWN, !up);
+	/* This comes last: the clients that wait for the result then look only once more. */
+	__atomic_store_n(&w->backend->awaited, false, __ATOMIC_RELEASE);
+	lb_health_tell_change(w);
+}
+
+/* Keeps clients from the backend until its next check, whose result decides alone. */
+static void health_await(struct watched *w)
+{
+	lb_health_check_set_state(w->check, (struct lb_health){0});
+	lb_select_await_only(w->rule->select, w->backend);
+	lb_rebalance_ask(&w->health->rebalancer, &w->rebalance);
 }
 
 static void health_weigh(struct watched *w, uint32_t weight)
@@ -453,17 +470,36 @@ static int health_init_passive(struct watched *w)
 static void health_forget(struct watched *w)
 {
 	const struct lb_rule_config *rule = w->rule->config;
-	bool unknown = lb_config_awaits_check(rule, w->backend->config);
+	bool unknown = lb_config_awaits_check(rule, w->backend->config) ||
+		       (lb_backend_is_awaited(w->backend) &&
+			lb_config_is_checked(rule, w->backend->config));
 
 	if (w->passive.out)
 		lb_passive_return(&w->passive, &w->passive_config, health_now_ms(w));
 	if (lb_backend_is_unproven(w->backend))
 		lb_ejection_mark(w, false, LB_PROBATION_NONE);
 	__atomic_store_n(&w->backend->found_down, false, __ATOMIC_RELAXED);
+	__atomic_store_n(&w->backend->awaited, unknown, __ATOMIC_RELEASE);
 	if (!!(w->backend->out & LB_BACKEND_DOWN) != unknown)
 		health_mark(w, LB_BACKEND_DOWN, unknown);
 	if (w->backend->weight != w->backend->whole_weight)
 		health_weigh(w, w->backend->whole_weight);
+}
+
+/* See lb_health_known.role. Other daemons compare it with theirs. */
+static uint32_t health_role_of(const struct watched *w)
+{
+	const struct lb_health_check_config *check = &w->rule->config->health_check;
+	const struct lb_check_target to = health_target_of(w);
+	char host[LB_ADDR_STR_MAX] = "", text[2 * LB_ADDR_STR_MAX];
+
+	if (!check->role)
+		return 0;
+	if (to.address.sa.sa_family != AF_UNSPEC)
+		lb_addr_format_host(&to.address, host);
+	snprintf(text, sizeof(text), "%d %d %s %u", (int)check->protocol, (int)check->role, host,
+		 (unsigned int)(to.port ?: lb_addr_port(&w->backend->addr)));
+	return (uint32_t)lb_hash(text, strlen(text)) | 1;
 }
 
 /* Starts the active checks of the backend, or renews them. Returns 0 or -ENOMEM. */
@@ -472,11 +508,21 @@ static int health_set_checks(struct watched *w, bool changed)
 	const struct lb_check_contexts *tls =
 		__atomic_load_n(&w->rule->check_tls, __ATOMIC_ACQUIRE);
 	const struct lb_rule_config *config = w->rule->config;
+	uint32_t role = health_role_of(w);
+	bool is_new = !w->check;
+	int err;
 
 	w->checked_elsewhere = health_target_of(w).address.sa.sa_family != AF_UNSPEC;
-	if (w->check)
-		return lb_health_checks_renew(w->check, config, tls, changed);
-	return lb_health_checks_add(w->health->checks, config, tls, w->backend, w, &w->check);
+	err = is_new ? lb_health_checks_add(w->health->checks, config, tls, w->backend, w,
+					    &w->check)
+		     : lb_health_checks_renew(w->check, config, tls, changed);
+	if (!w->check)
+		return err;
+	/* What earlier checks have found says nothing about another role. */
+	if (is_new ? role || lb_backend_is_awaited(w->backend) : role && role != w->role)
+		health_await(w);
+	w->role = role;
+	return err;
 }
 
 /* Starts the checks that the rule configures for the backend. Returns 0 or -ENOMEM. */
@@ -623,8 +669,16 @@ struct lb_health_known lb_health_known(const struct lb_backend *b)
 	if (!w || w->away)
 		return known;
 	now = health_now_ms(w);
-	if (w->check)
-		known.asked = lb_health_check_known(w->check, &known.up);
+	if (w->check) {
+		const struct lb_health state = lb_health_check_state(w->check);
+
+		/* An older daemon would take a pause for "down", and might reset the flows. */
+		known.asked = state.asked && !state.paused;
+		known.up = state.up;
+		known.paused = state.paused;
+		known.awaited = lb_backend_is_awaited(b);
+		known.role = w->role;
+	}
 	if (w->passive.out && w->passive.until_ms > now)
 		known.ejected_ms = w->passive.until_ms - now;
 	/* An ejection that ends at once puts the backend on probation in the next daemon. */
@@ -635,6 +689,25 @@ struct lb_health_known lb_health_known(const struct lb_backend *b)
 	if (w->slow.armed)
 		known.slow_ms = now - w->slow_from_ms + 1;
 	return known;
+}
+
+static void health_restore_checked(struct watched *w, const struct lb_health_known *known)
+{
+	const struct lb_health state = {
+		.up = known->up && !known->paused, .paused = known->paused, .asked = true};
+
+	if (!w->check || lb_health_check_state(w->check).asked ||
+	    (w->role && w->role != known->role))
+		return;
+	if (known->awaited)
+		health_await(w);
+	if (!known->asked && !known->paused)
+		return;
+	lb_health_check_set_state(w->check, state);
+	health_mark_checked(w, state.up, state.paused);
+	/* It may have gone down when the other daemon had already lent its flows. */
+	if (w->backend->found_down && lb_backend_active(w->backend))
+		lb_health_cut_down(&w->health->opts, w->rule, w->backend);
 }
 
 static void health_restore_passive(struct watched *w, const struct lb_health_known *known)
@@ -657,12 +730,7 @@ void lb_health_restore(struct lb_backend *b, const struct lb_health_known *known
 
 	if (!w || w->away)
 		return;
-	if (known->asked && w->check && lb_health_check_restore(w->check, known->up)) {
-		health_mark_checked(w, known->up, false);
-		/* It may have gone down when the other daemon had already lent its flows. */
-		if (!known->up && lb_backend_active(b))
-			lb_health_cut_down(&w->health->opts, w->rule, b);
-	}
+	health_restore_checked(w, known);
 	now = health_now_ms(w);
 	if (known->slow_ms && known->slow_ms < now && w->rule->config->health_check.slow_start_ms) {
 		w->slow_from_ms = now - known->slow_ms;

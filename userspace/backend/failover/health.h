@@ -32,7 +32,9 @@ struct lb_health_opts {
 	 */
 	void (*failed)(void *arg, const struct lb_rule *rule, struct lb_backend *b,
 		       enum lb_health_sign sign);
-	void *arg; /* for failed() */
+	/* Called when a backend has gone down or come up, also by an ejection. May be NULL. */
+	void (*changed)(void *arg);
+	void *arg; /* for both */
 };
 
 /* 0 or -errno. */
@@ -82,6 +84,9 @@ bool lb_health_passed_since(const struct lb_backend *b, uint64_t since_ns);
 /* What is known of a backend's health. */
 struct lb_health_known {
 	bool asked, up;         /* its checks have a result, and the result is "up" */
+	bool paused;            /* it has asked for a pause, which does not count as <asked> */
+	bool awaited;           /* see lb_backend.awaited */
+	uint32_t role;          /* a hash of the check's `role` and of where it asks; 0: no role */
 	uint64_t ejected_ms;    /* time until its ejection ends; 0: it is not ejected */
 	uint32_t ejected_times; /* how often in a row it has been ejected */
 	uint64_t slow_ms;       /* time since its slow start began; 0: it has its whole share */
@@ -90,7 +95,7 @@ struct lb_health_known {
 struct lb_health_known lb_health_known(const struct lb_backend *b);
 /*
  * Takes over what another daemon knew of <b>, which is watched. Results of this daemon's own checks
- * stay. The loop's thread.
+ * stay, and results about another role do not count. The loop's thread.
  */
 void lb_health_restore(struct lb_backend *b, const struct lb_health_known *known);
 /*

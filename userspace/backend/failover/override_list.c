@@ -238,15 +238,10 @@ static bool overrides_find_in(const struct lb_rule *rule, const struct item *it,
 /* Reads the item <j>, and finds its target. */
 static bool overrides_find(struct lb_backends *b, const json_t *j, struct item *it, struct found *f)
 {
-	struct lb_rule *rules;
-	size_t count = lb_backends_rules(b, &rules);
+	const struct lb_rule *rule =
+		overrides_read(j, it) ? lb_backends_find_rule(b, it->rule) : NULL;
 
-	if (!overrides_read(j, it))
-		return false;
-	for (size_t i = 0; i < count; i++)
-		if (lb_backends_is_served(b, i) && !strcmp(rules[i].config->name, it->rule))
-			return overrides_find_in(&rules[i], it, f);
-	return false;
+	return rule && overrides_find_in(rule, it, f);
 }
 
 static void overrides_restore_weight(const struct lb_target *t, const struct item *it)

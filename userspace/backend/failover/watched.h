@@ -32,6 +32,7 @@ struct watched {
 	struct lb_backend *backend;    /* the backend that is watched */
 	struct lb_health_check *check; /* NULL: it has no health check */
 	bool checked_elsewhere;        /* the check has an `address` */
+	uint32_t role;                 /* see lb_health_known.role */
 	struct lb_passive passive;
 	/* the configuration that <passive> was made for */
 	struct lb_passive_health_config passive_config;
@@ -70,6 +71,8 @@ struct standing {
 };
 
 struct standing lb_health_log_count(const struct lb_rule *rule);
+/* Calls lb_health_opts.changed. */
+void lb_health_tell_change(const struct watched *w);
 /* Passes a sign of trouble on to lb_health_opts.failed. */
 void lb_health_tell_sign(const struct watched *w, enum lb_health_sign sign);
 /* Holds new connections back if the backend's are to be reset first. For lb_select_resume(). */

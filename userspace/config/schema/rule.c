@@ -531,7 +531,8 @@ static const struct lb_schema_key health_check_keys[] = {
 		 "connections and keeps the open ones. See docs/health.md."},
 	{"initial", WORD(lb_health_check_config, initial, initial_words), .def = "up", EVERY_PATH,
 	 .help = "State of a backend until its first check has finished. `up`: it gets "
-		 "connections. `unknown`: it gets none."},
+		 "connections. `unknown`: it gets none. A check with a `role` always begins as "
+		 "`unknown`."},
 	{"rise", NUMBER(lb_health_check_config, rise), RANGE(1, INT32_MAX), .def = "2", EVERY_PATH,
 	 .help = "Number of successful checks in a row after which a failed backend is up again."},
 	{"fall", NUMBER(lb_health_check_config, fall), RANGE(1, INT32_MAX), .def = "3", EVERY_PATH,
@@ -579,7 +580,7 @@ static const struct lb_schema_key health_check_keys[] = {
 	{"password_file", STRING(lb_health_check_config, password_file), RANGE(1, PATH_BYTES),
 	 EVERY_PATH, .help = "File with the password on one line. Each reload reads it."},
 	{"role", WORD(lb_health_check_config, role, role_words), .def = "any", EVERY_PATH,
-	 .help = "Role that a database server must have."},
+	 .help = "Role that a database server must have before it gets connections."},
 	{"database", STRING(lb_health_check_config, database), RANGE(1, LB_CHECK_USER_MAX),
 	 .otherwise = "the name in `user`; for the default user, `postgres`", EVERY_PATH,
 	 .help = "For `pgsql`: database for the login."},

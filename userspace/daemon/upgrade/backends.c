@@ -38,6 +38,12 @@ static json_t *takeover_backends_write_backend(struct work *w, const struct lb_b
 			      (int)known.ejected_times, "slow_ms", (json_int_t)known.slow_ms,
 			      "disabled", b->out & LB_BACKEND_DISABLED ? 1 : 0);
 
+	if (known.paused)
+		json_object_set_new(j, "paused", json_true());
+	if (known.awaited)
+		json_object_set_new(j, "awaited", json_true());
+	if (known.role)
+		json_object_set_new(j, "role", json_integer(known.role));
 	if (!lb_drain_report(lb_backends_drains(w->backends), b, &drain))
 		return j;
 	json_object_set_new(j, "drain_ms",
@@ -189,6 +195,9 @@ static void takeover_backends_read_backend(struct work *w, const struct lb_rule 
 	const struct lb_health_known known = {
 		.asked = takeover_backends_is_true(at, "asked"),
 		.up = takeover_backends_is_true(at, "up"),
+		.paused = takeover_backends_is_true(at, "paused"),
+		.awaited = takeover_backends_is_true(at, "awaited"),
+		.role = (uint32_t)lb_parcel_number_at(at, "role"),
 		.ejected_ms = lb_parcel_number_at(at, "ejected_ms"),
 		.ejected_times = (uint32_t)lb_parcel_number_at(at, "ejected_times"),
 		.slow_ms = lb_parcel_number_at(at, "slow_ms"),

@@ -10,6 +10,9 @@
 
 /* The pause after which backends that have failed a client are tried again. */
 #define PAUSE_MS 1000u
+/* The pause between two looks at first checks grows from the first of these to the second. */
+#define LOOK_FIRST_MS 2u
+#define LOOK_MOST_MS  100u
 /* Most tries of a session. It matters only where names keep bringing new backends. */
 #define TRIES_MAX 1000000u
 /*
@@ -406,7 +409,7 @@ static struct lb_plan_step plan_retry(struct lb_session *s, uint64_t selected)
 	return ask.origin && !plan_found_no_way_back(s) ? plan_insist(s) : step;
 }
 
-struct lb_plan_step lb_plan_next(struct lb_session *s, uint64_t selected)
+static struct lb_plan_step plan_next(struct lb_session *s, uint64_t selected)
 {
 	struct lb_plan *p = &s->plan;
 	struct lb_plan_step step;
@@ -446,6 +449,24 @@ struct lb_plan_step lb_plan_next(struct lb_session *s, uint64_t selected)
 		plan_begin_last_resort(s);
 	}
 	return plan_last_resort(s);
+}
+
+struct lb_plan_step lb_plan_next(struct lb_session *s, uint64_t selected)
+{
+	const struct lb_rule_config *config = s->served_by->config;
+	const struct lb_plan_step step = plan_next(s, selected);
+	uint64_t waited_ms;
+
+	if (step.action != LB_PLAN_REFUSE || s->tries || s->reason != LB_REASON_NO_BACKEND ||
+	    !config->health_check.enabled)
+		return step;
+	s->plan.phase = LB_PLAN_RETRIES;
+	s->plan.awaits_since_ms = s->plan.awaits_since_ms ?: plan_now_ms(s);
+	waited_ms = plan_now_ms(s) - s->plan.awaits_since_ms;
+	if (waited_ms < config->timeouts.connect_ms && lb_select_awaits_check(s->served_by->select))
+		return plan_pause(MIN(LOOK_FIRST_MS + waited_ms / 8, LOOK_MOST_MS));
+	/* A first check may have passed between the two questions. */
+	return plan_next(s, 0);
 }
 
 int lb_plan_note_try(struct lb_plan *p, uint64_t id)

@@ -13,6 +13,9 @@
  * A pause is also spent on backends that were ejected for failed connects: these cannot harm the
  * client. A backend that accepts and then resets can, so it only serves as the last resort.
  *
+ * A client that has found nothing to try waits for backends whose first check is under way, for up
+ * to `connect_ms`. It goes through the phases anew after each short pause.
+ *
  * With `redispatch: false`, the phases only find the first backend. All retries go to that one.
  * With `affinity_retries`, the first retries of a sticky or hashed client do.
  *
@@ -43,6 +46,8 @@ struct lb_plan {
 	uint32_t ejected_in_row; /* those of the present pause, or of the last resort */
 	enum lb_reason reason;   /* the session's reason before those tries */
 	enum lb_plan_phase phase;
+	/* When it began to wait for first checks; or 0. */
+	uint64_t awaits_since_ms;
 	bool met_full;     /* a backend that the client has not tried was full */
 	bool insists;      /* it accepts backends that it would avoid: lb_select_ask.insists */
 	bool has_left_own; /* `affinity_retries` applies no longer */
