@@ -441,6 +441,7 @@ help: ## list the targets
 	'DESTDIR, PREFIX and UNITDIR for install, TEST_ARGS for scripts/test.'
 
 -include scripts/run.mk scripts/benchmarks/bench.mk scripts/benchmarks/limits.mk
--include scripts/field/field.mk scripts/packaging/ship.mk tests/fuzz/fuzz.mk vmtest/vmtest.mk
+-include scripts/field/field.mk scripts/parity/parity.mk \
+	scripts/packaging/ship.mk tests/fuzz/fuzz.mk vmtest/vmtest.mk
 -include $(BPF_OBJ:.o=.d) $(LIB_OBJ:.o=.d) $(MAIN_SRC:%.c=$(O)/%.d) $(TOOL_SRC:%.c=$(O)/%.d) \
 	$(TEST_BIN:=.d)

@@ -41,6 +41,7 @@ nft 'table inet field {
     chain input {
         type filter hook input priority filter; policy drop
         jump tracked; iif lo accept; tcp dport 8000-8099 accept
+        icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept
     }
     chain output { type filter hook output priority filter; jump tracked; }
     chain forward { type filter hook forward priority filter; policy drop; }

@@ -1,0 +1,83 @@
+# SPDX-License-Identifier: MIT
+"""`make parity` covers every pair of values, and fails just where our clients fare worse."""
+import sys
+from pathlib import Path
+
+import pytest
+
+SCRIPTS = Path(__file__).resolve().parents[2] / "scripts"
+sys.path[:0] = [str(SCRIPTS / name) for name in ("parity", "field", "benchmarks")]
+
+from parity_client import Noticed
+from parity_site import Observed
+from parity_story import CANDIDATES, VALUES, compose, cover, missing_pairs
+from parity_verdict import Difference, compare, read_accepted, read_case
+
+STORY = compose(0)._replace(rule="busy", event="rename")
+
+
+def observed(pool="served", wait=0, failing=0, harm="cut", segments=1448, path="nat"):
+    """The last <failing> arrivals come to <harm>. The last bystanders get <segments> and <path>."""
+    clients = [Noticed("arrival", n / 10, harm if n >= 100 - failing else "served")
+               for n in range(100)]
+    bystanders = [Noticed("arrival", n / 5, port=n, segments=(1448, 1448 if n < 50 else segments))
+                  for n in range(100)]
+    return Observed([Noticed("pool", 0, pool, wait), *clients], bystanders,
+                    {("other", n): "nat" if n < 50 else path for n in range(100)})
+
+
+def harms(ours, theirs, event=STORY.event):
+    return [d.harm for d in compare(STORY._replace(event=event), ours, theirs, slack=3)]
+
+
+def test_a_full_run_has_every_pair_and_ci_every_value():
+    stories = [compose(seed) for seed in cover(range(CANDIDATES))]
+    assert not missing_pairs(stories)
+    assert [set(values) for values in zip(*stories[:30])] == [set(v) for v in VALUES.values()]
+
+
+@pytest.mark.parametrize("ours, theirs, found", [
+    ("cut", "served", ["cut"]), ("hung", "served", ["hung"]), ("hung", "cut", ["hung"]),
+    ("corrupt", "corrupt", ["corrupt"]), ("cut", "hung", []), ("cut", "cut", []),
+    ("served", "cut", [])])
+def test_a_connection_may_not_end_worse(ours, theirs, found):
+    assert harms(observed(ours), observed(theirs)) == found
+
+
+@pytest.mark.parametrize("ours, theirs, found", [(3.5, 0, ["late"]), (2, 0, []), (12, 6.2, []),
+                                                 (13, 6.2, ["late"])])
+def test_a_wait_may_be_one_retransmission_longer(ours, theirs, found):
+    assert harms(observed(wait=ours), observed(wait=theirs)) == found
+
+
+def test_one_new_client_counts_unless_the_event_fails_some_behind_every_proxy():
+    assert harms(observed(failing=1), observed()) == ["cut"]
+    assert not harms(observed(failing=12), observed(failing=3), "crash")
+    assert harms(observed(failing=25), observed(failing=3), "crash") == ["cut"]
+    assert harms(observed(failing=25, harm="hung"), observed(failing=25), "crash") == ["hung"]
+
+
+def test_bystanders_keep_segments_and_path():
+    assert harms(observed(segments=524), observed()) == ["segments"]
+    assert not harms(observed(segments=1398), observed(segments=1398))
+    assert harms(observed(path="relay"), observed()) == ["path"]
+
+
+def test_a_story_that_haproxy_cannot_serve_proves_nothing():
+    with pytest.raises(RuntimeError, match="before the event"):
+        harms(observed(failing=100), observed(failing=100))
+
+
+def test_no_entry_accepts_wrong_bytes_or_the_cut_of_an_ordinary_client():
+    ordinary = STORY._replace(host="ufw", clients="remote", backends="remote", client="near")
+    for entry in read_accepted():
+        assert not entry.covers(ordinary, Difference("client", "pool", "corrupt", ""))
+        for event in ("drain", "remove", "rename", "rollback", "bad-file", "upgrade", "restart"):
+            assert not entry.covers(ordinary._replace(event=event),
+                                    Difference("client", "pool", "cut", ""))
+
+
+@pytest.mark.parametrize("case", ["event=mtu", "harm=corrupt", "harm=cut evnt=mtu", "harm"])
+def test_a_wrong_case_is_refused(case):
+    with pytest.raises(ValueError, match="wrong case"):
+        read_case(case)
