@@ -35,6 +35,7 @@ struct edit {
 			    struct lb_config_edits *edits);
 	void (*finish)(struct lb_admin_job *job);
 	bool changed;                    /* plan() has changed the edits */
+	bool known;                      /* the rule has or has had the backend of the request */
 	const char *why;                 /* why finish() refuses the request; NULL: it does not */
 	const char *failed;              /* what holds if the edits are refused */
 	char text[2 * LB_ADMIN_WHY_MAX]; /* of edit_say() */
@@ -287,6 +288,23 @@ static bool edit_names(const struct lb_backend_config *b, const char *name, bool
 	return lb_config_is_same_backend(b->addr, name) || (b->name && !strcmp(b->name, name));
 }
 
+/* Whether one of <edits> has removed the backend or the server that <r> names. */
+static bool edit_was_removed(const struct lb_config_edits *edits, const struct lb_admin_request *r)
+{
+	size_t length = strlen(r->backend);
+
+	for (size_t i = 0; i < edits->count; i++) {
+		const struct lb_config_edit *e = &edits->all[i];
+
+		if (e->remove && !strcmp(e->rule, r->rule) &&
+		    (edit_is_named(e->name, r->backend) ||
+		     lb_config_is_same_backend(e->addr, r->backend) ||
+		     (!strncmp(e->addr, r->backend, length) && e->addr[length] == ':')))
+			return true;
+	}
+	return false;
+}
+
 /* Removes the backend with this name or address, or else all backends of this server. */
 static const char *edit_plan_remove(struct lb_admin_job *job, const struct lb_config *config,
 				    struct lb_config_edits *edits)
@@ -295,6 +313,7 @@ static const char *edit_plan_remove(struct lb_admin_job *job, const struct lb_co
 	const struct lb_rule_config *rule = lb_config_find(config, r->rule);
 	struct edit *e = job->work;
 
+	e->known = edit_was_removed(edits, r);
 	for (int server = 0; server < 2 && !e->changed && !r->drain_only; server++) {
 		for (size_t i = 0; i < rule->backends_count; i++) {
 			const struct lb_backend_config *b = &rule->backends[i];
@@ -323,23 +342,14 @@ static bool edit_is_behind_name(const struct lb_backend *b)
 	return lb_server_addr_parse(b->config->addr, &addr);
 }
 
-static void edit_on_removed(void *arg, const struct lb_target *t)
+static void edit_drain(void *arg, const struct lb_target *t)
 {
 	struct lb_admin_job *job = arg;
 	struct edit *e = job->work;
 	json_t *flows = json_object_get(job->head, "flows");
 
-	if (t->one && !(t->one->out & LB_BACKEND_LEFT) &&
-	    (!job->request.drain_only || (!t->entry && edit_is_behind_name(t->one)))) {
-		e->why = "that is an address behind a host name: remove the name, or use `lbctl "
-			 "set` "
-			 "for the address";
-		return;
-	}
+	e->known = true;
 	(void)json_integer_set(flows, json_integer_value(flows) + (json_int_t)lb_target_flows(t));
-	/* Its sticky clients have to move, as they do when it is removed. */
-	if (job->request.drain_only)
-		(void)lb_override_disable(job->opts->backends, t, true);
 	if (lb_target_flows(t) &&
 	    (!lb_target_is(t, LB_BACKEND_DRAINS, true) ||
 	     job->request.deadline_ms != LB_ADMIN_NO_DEADLINE) &&
@@ -347,12 +357,48 @@ static void edit_on_removed(void *arg, const struct lb_target *t)
 		e->why = "the backend does not drain: out of memory";
 }
 
+/* The backend is still in its rule. That is right only for the first step of `--wait`. */
+static void edit_on_listed(void *arg, const struct lb_target *t)
+{
+	struct lb_admin_job *job = arg;
+	struct edit *e = job->work;
+
+	if (t->one && t->one->out & LB_BACKEND_LEFT)
+		return;
+	if (t->one && (!job->request.drain_only || (!t->entry && edit_is_behind_name(t->one)))) {
+		e->why = "that is an address behind a host name: remove the name, or use `lbctl "
+			 "set` for the address";
+		return;
+	}
+	/* Its sticky clients have to move, as they do when it is removed. */
+	if (job->request.drain_only)
+		(void)lb_override_disable(job->opts->backends, t, true);
+	edit_drain(job, t);
+}
+
 static void edit_see_removed(struct lb_admin_job *job)
 {
-	const struct lb_rule *rule = lb_backends_find_rule(job->opts->backends, job->request.rule);
+	const struct lb_admin_request *r = &job->request;
+	const struct lb_rule *rule = lb_backends_find_rule(job->opts->backends, r->rule);
+	const struct lb_target_search removed = {job->opts->backends, r->rule, r->backend, true,
+						 edit_drain,          job};
+	struct edit *e = job->work;
 
 	(void)json_object_set_new(job->head, "flows", json_integer(0));
-	edit_visit(job, true, edit_on_removed);
+	edit_visit(job, true, edit_on_listed);
+	if (job->reply.len)
+		return;
+	if (lb_targets_find_removed(&removed) == -ENOMEM || e->why)
+		lb_admin_text_refuse(&job->reply, e->why ?: "out of memory");
+	/* Scripts may repeat a removal, so a name that nothing remembers cannot be an error. */
+	(void)json_object_set_new(job->head, "known", json_boolean(e->known || e->changed));
+	if (!e->known && !e->changed)
+		(void)lb_admin_warn(
+			job->head,
+			edit_say(job,
+				 "rule %s knows no backend %.200s: it is gone, or its name is "
+				 "misspelt and nothing was drained",
+				 r->rule, r->backend));
 	if (rule)
 		lb_target_warn_if_last(rule, job->head);
 }

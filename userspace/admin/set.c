@@ -130,6 +130,31 @@ static void set_report(void *arg, const struct lb_target *t)
 	set_add_row(arg, t, false);
 }
 
+static void set_count_flows(void *sum, const struct lb_target *t)
+{
+	*(uint64_t *)sum += lb_target_flows(t);
+}
+
+/* Adds "removed_flows": those of all that have left the rule under a name of the request. */
+static void set_count_removed(struct setting *s)
+{
+	const struct lb_admin_request *r = &s->job->request;
+	uint64_t flows = 0;
+	struct lb_target_search search = {.backends = s->job->opts->backends,
+					  .rule = r->rule,
+					  .found = set_count_flows,
+					  .arg = &flows};
+
+	for (uint32_t i = 0; i < r->wanted_count; i++) {
+		search.name = r->wanted[i].backend;
+		if (lb_targets_find_removed(&search) == -ENOMEM)
+			s->why = "out of memory";
+	}
+	if (flows &&
+	    json_object_set_new(s->job->head, "removed_flows", json_integer((json_int_t)flows)))
+		s->why = "out of memory";
+}
+
 /* A backend that does not exist gets no row. It is listed in "missing". */
 static void set_look(struct lb_admin_job *job)
 {
@@ -147,6 +172,7 @@ static void set_look(struct lb_admin_job *job)
 		else if (err)
 			s.why = why;
 	}
+	set_count_removed(&s);
 	if (json_object_update_new(job->head,
 				   json_pack("{s:o,s:o}", "backends", s.rows, "missing", missing)))
 		s.why = "out of memory";

@@ -181,6 +181,24 @@ int lb_targets_find(const struct lb_target_search *s, const char **why)
 	return err;
 }
 
+int lb_targets_find_removed(const struct lb_target_search *s)
+{
+	struct lb_target t = {.rule = lb_backends_find_rule(s->backends, s->rule)};
+	int err = -ENOENT;
+
+	if (t.rule && lb_pool_snapshot_left(t.rule->pool, &t.all, &t.count))
+		return -ENOMEM;
+	for (uint32_t i = 0; i < t.count; i++) {
+		t.one = t.all[i];
+		if (!lb_backend_is_called(t.one, s->name))
+			continue;
+		s->found(s->arg, &t);
+		err = 0;
+	}
+	lb_pool_snapshot_free(&t.all, t.count);
+	return err;
+}
+
 /* --- reports ---------------------------------------------------------------------------------- */
 
 json_t *lb_target_to_json(const struct lb_target *t)

@@ -20,6 +20,11 @@ struct lb_target_search {
 
 /* Returns 0; or -ENOENT, -EINVAL or -ENOMEM with a static sentence in *why. */
 int lb_targets_find(const struct lb_target_search *search, const char **why);
+/*
+ * Calls search->found() for each backend with that name that has left the rule, even if the rule
+ * has another of this name. Returns 0, -ENOENT or -ENOMEM.
+ */
+int lb_targets_find_removed(const struct lb_target_search *search);
 
 /* Returns "rule", "backend" and perhaps "name" of <t>, for a reply. NULL: out of memory. */
 json_t *lb_target_to_json(const struct lb_target *t);

@@ -333,6 +333,37 @@ def test_a_wait_for_a_removal_outlasts_the_daemon(net, daemon, servers, event):
         assert finish(process).endswith("\nblue of rule web is removed\n")
 
 
+@pytest.mark.parametrize("how", ["lbctl", "file"])
+def test_a_removed_backend_keeps_its_name_and_its_drain(net, daemon, servers, how):
+    blue, green, red = servers
+
+    def check(*words):
+        assert "drains: 1 flow" in say(d, "remove", "web", "blue", *words, "--wait", "0", code=1)
+        assert named.ask(conn) == "blue"
+    with daemon(config([blue.entry] * (how == "file"), "auto")) as d:
+        d.ctl("add", "web", blue.addr, "--name", "blue")
+        wait_until(lambda: served_by(net, LISTEN, 1) and d.flows() and
+                   d.flows()[-1]["carrier"] == "nat", 10, "the path nat")
+        with named.connect(net, LISTEN) as conn:
+            assert named.ask(conn) == "blue"
+            if how == "lbctl":
+                d.ctl("remove", "web", "blue", "--deadline", "never")
+                d.crash()
+                d.start()
+                assert [(b["name"], b["state"], b["drain"]["cut_in_ms"]) for b in
+                        d.ctl("backends")["backends"]] == [("blue", "draining+removed", None)]
+            d.configure(config([green.entry], "auto"))
+            with takeover.upgraded(d):
+                check("--deadline", "never")
+                done = d.lbctl("remove", "web", "bleu", "--wait", "5s")
+                assert done.returncode == 0 and "misspelt" in done.stderr
+                d.ctl("add", "web", red.addr, "--name", "blue")
+                check("--deadline", "never")
+                assert d.ctl("remove", "web", "blue", "--deadline", "0", "--wait", "1min")["known"]
+                assert d.ctl("remove", "web", "green")["known"]
+                assert d.ctl("remove", "web", "green")["known"]
+
+
 @pytest.mark.parametrize("words", [["set", "blue=ready", "green=drain"], ["revert"]], ids=" ".join)
 def test_a_rollback_ends_the_wait_for_a_removal(net, daemon, servers, words):
     blue, green, _ = servers

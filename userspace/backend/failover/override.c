@@ -42,9 +42,23 @@ int lb_override_drain(struct lb_backends *b, const struct lb_target *t, uint64_t
 	return err;
 }
 
+/* `remove --wait` also drains the addresses that the host name of <t> has lost. */
+static void override_undrain_lost(struct lb_backends *b, const struct lb_target *t)
+{
+	struct lb_target lost = {.rule = t->rule};
+
+	(void)lb_pool_snapshot_left(t->rule->pool, &lost.all, &lost.count);
+	for (uint32_t i = 0; i < lost.count; i++) {
+		lost.one = lost.all[i];
+		if (lost.one->entry == t->entry && lb_backend_is_absent(lost.one))
+			(void)lb_override_undrain(b, &lost);
+	}
+	lb_pool_snapshot_free(&lost.all, lost.count);
+}
+
 bool lb_override_undrain(struct lb_backends *b, const struct lb_target *t)
 {
-	bool any = false;
+	bool drained = t->entry && t->entry->out & LB_BACKEND_DRAINS, any = false;
 
 	for (uint32_t i = 0; i < t->count; i++) {
 		struct lb_select *held;
@@ -63,6 +77,8 @@ bool lb_override_undrain(struct lb_backends *b, const struct lb_target *t)
 		lb_select_resume(held);
 	}
 	override_note(t, LB_BACKEND_DRAINS, false);
+	if (drained)
+		override_undrain_lost(b, t);
 	return any;
 }
 

@@ -288,6 +288,14 @@ static uint64_t overrides_drain_ms(const struct item *it)
 	return until > now ? until - now : 1;
 }
 
+static void overrides_restore_drain(struct lb_backends *b, const struct lb_target *t,
+				    const struct item *it)
+{
+	if (it->drain > 0 && lb_override_drain(b, t, overrides_drain_ms(it)))
+		lb_warn("rule %s: backend %s cannot be drained: out of memory", it->rule,
+			it->backend);
+}
+
 static void overrides_do_restore(void *arg)
 {
 	const struct call *c = arg;
@@ -298,9 +306,7 @@ static void overrides_do_restore(void *arg)
 
 		if (!overrides_find(c->backends, json_array_get(c->list, i), &it, &f))
 			continue;
-		if (it.drain > 0 && lb_override_drain(c->backends, &f.t, overrides_drain_ms(&it)))
-			lb_warn("rule %s: backend %s cannot be drained: out of memory", it.rule,
-				it.backend);
+		overrides_restore_drain(c->backends, &f.t, &it);
 		if (it.disabled >= 0)
 			(void)lb_override_disable(c->backends, &f.t, it.disabled);
 		if (!it.drain)
@@ -315,6 +321,27 @@ void lb_overrides_restore(struct lb_backends *b, const json_t *list)
 
 	if (json_array_size(list))
 		lb_backends_call(b, overrides_do_restore, &c);
+}
+
+/* --- drains of removed backends --------------------------------------------------------------- */
+
+int lb_overrides_put_drain(struct lb_backends *b, json_t *item, const struct lb_backend *backend)
+{
+	struct call c = {.backends = b};
+
+	overrides_put(&c, item, "drain", json_true());
+	overrides_put_deadline(&c, item, backend);
+	return c.err;
+}
+
+void lb_overrides_resume_drain(struct lb_backends *b, const json_t *item,
+			       const struct lb_rule *rule, struct lb_backend *backend)
+{
+	const struct lb_target t = {.rule = rule, .all = &backend, .count = 1, .one = backend};
+	struct item it;
+
+	if (overrides_read(item, &it))
+		overrides_restore_drain(b, &t, &it);
 }
 
 /* --- revert ----------------------------------------------------------------------------------- */

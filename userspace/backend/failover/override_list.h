@@ -31,6 +31,14 @@ void lb_overrides_mark(struct lb_backends *b, const json_t *list);
 void lb_overrides_restore(struct lb_backends *b, const json_t *list);
 
 /*
+ * For a backend that has left its rule: the first adds its drain to <item>, and returns 0 or
+ * -ENOMEM. The second begins the drain that <item> has, if any. The watching thread.
+ */
+int lb_overrides_put_drain(struct lb_backends *b, json_t *item, const struct lb_backend *backend);
+void lb_overrides_resume_drain(struct lb_backends *b, const json_t *item,
+			       const struct lb_rule *rule, struct lb_backend *backend);
+
+/*
  * Ends the overrides of <rule> and its SNI routes, or of all rules if it is NULL. Unless <all>, it
  * takes no backend out of service. Returns 0 or -ENOMEM.
  */

@@ -26,6 +26,7 @@
 #include "daemon/upgrade/udp.h"
 #include "service/instance.h"
 #include "service/internal.h"
+#include "service/parts/removed_backends.h"
 #include "service/parts/udp.h"
 #include "worker.h"
 
@@ -430,6 +431,7 @@ void lb_takeover_inherit(struct lb_service *s)
 	lb_takeover_state_end(s);
 	lb_workers_do(s->workers, s->workers_count, takeover_inherit_grafts, NULL);
 	lb_drains_end_awaiting(lb_backends_drains(s->backends));
+	lb_removed_backends_let_go(s);
 }
 
 static void takeover_send_why(struct lb_takeover *t)

@@ -31,15 +31,15 @@ bool lb_wait_is_for(const struct lb_wait *w, const json_t *row, bool checks)
 	return !checks && !json_is_true(json_object_get(row, "done"));
 }
 
-/* Adds to <row> the flows that old daemons still have to its backend. */
-static void wait_add_older_flows(struct lb_wait *w, json_t *row)
+/* Adds to <row> the flows that old daemons still have to <backend> of its rule. */
+static void wait_add_older_flows(struct lb_wait *w, json_t *row, const char *backend)
 {
 	json_t *flows = json_object_get(row, "flows"), *older, *reply;
 	struct lb_ask ask = {0};
 
 	lb_ask_add(&ask, "flows");
 	lb_ask_add_option(&ask, "rule", lb_word(row, "rule"));
-	lb_ask_add_option(&ask, "backend", lb_word(row, "backend"));
+	lb_ask_add_option(&ask, "backend", backend);
 	lb_ask_add_option(&ask, "limit", "1");
 	older = lb_older_ask_every(w->path, &ask, &w->misses_flows);
 	for (size_t i = 0; (reply = json_array_get(older, i)); i++) {
@@ -77,6 +77,18 @@ static int wait_ask(struct lb_wait *w)
 	return w->reply ? 0 : -EPROTO;
 }
 
+/* A name may also stand for earlier servers, and for addresses that DNS has dropped. */
+static void wait_add_removed_flows(const struct lb_wait *w, json_t *row)
+{
+	json_int_t more = json_integer_value(json_object_get(w->reply, "removed_flows"));
+	json_t *flows = json_object_get(row, "flows");
+
+	if (more <= json_integer_value(flows))
+		return;
+	(void)json_integer_set(flows, more);
+	(void)json_object_set_new(row, "done", json_false());
+}
+
 /* Returns 0, -EAGAIN while a backend holds the wait up, -ENOENT or -ECANCELED. */
 static int wait_judge(struct lb_wait *w, bool checks)
 {
@@ -88,6 +100,8 @@ static int wait_judge(struct lb_wait *w, bool checks)
 		(void)json_array_append_new(rows, json_pack("{s:s,s:s,s:s,s:i}", "rule",
 							    w->removed_from, "backend", w->removed,
 							    "wanted", "drain", "flows", 0));
+	if (w->removed)
+		wait_add_removed_flows(w, json_array_get(rows, 0));
 	if (!rows || (!w->removed && json_array_size(json_object_get(w->reply, "missing"))))
 		return checks ? 0 : -ENOENT;
 	for (size_t i = 0; i < json_array_size(rows); i++) {
@@ -96,7 +110,11 @@ static int wait_judge(struct lb_wait *w, bool checks)
 		if (w->is_taken_out && json_is_true(json_object_get(row, "ready")))
 			return -ECANCELED;
 		if (!checks && !wait_is_to_be_ready(row))
-			wait_add_older_flows(w, row);
+			wait_add_older_flows(w, row, lb_word(row, "backend"));
+		/* In an old daemon, the name may stand for another server. */
+		if (!checks && w->removed && !lb_wait_is_for(w, row, checks) &&
+		    strcmp(w->removed, lb_word(row, "backend")) != 0)
+			wait_add_older_flows(w, row, w->removed);
 		if (lb_wait_is_for(w, row, checks))
 			err = -EAGAIN;
 	}
