@@ -146,6 +146,7 @@ void lb_admin_answer_upgrade(struct lb_admin_job *job)
 		lb_admin_job_refuse(job, why);
 		return;
 	}
+	lb_service_note_spawned(job->opts->service, w->next.pid);
 	lb_info("upgrade: %s is started, as process %d", binary, w->next.pid);
 	lb_admin_job_wait(job, LOOK_MS, upgrade_on_look);
 }

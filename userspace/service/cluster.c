@@ -358,14 +358,17 @@ static int cluster_open_gossip(struct lb_cluster *c, const struct lb_config *con
 	return 0;
 }
 
-static int cluster_bind_port(struct lb_cluster *c)
+/* A port that the previous daemon may have is left to cluster_bind_late(). */
+static int cluster_bind_port(struct lb_cluster *c, bool may_be_taken)
 {
 	char why[LB_GOSSIP_WHY_MAX];
 	int err = lb_gossip_bind(c->gossip, &c->config->bind_addr, why);
 
+	c->bound = !err;
+	if (err == -EADDRINUSE && may_be_taken)
+		return 0;
 	if (err)
 		lb_err("cluster: %s", why);
-	c->bound = !err;
 	return err;
 }
 
@@ -389,7 +392,7 @@ static int cluster_bind_late(struct lb_cluster *c)
 	return err;
 }
 
-/* Reads the keys and binds the port, while the privileges are there. A takeover binds later. */
+/* Reads the keys and binds the port, while the privileges are there. */
 static int cluster_open(struct lb_service *s, const struct lb_config *config)
 {
 	struct lb_cluster *c;
@@ -411,8 +414,9 @@ static int cluster_open(struct lb_service *s, const struct lb_config *config)
 		return err;
 	}
 	err = cluster_open_gossip(c, config);
-	if (!err && lb_service_state(s).role != LB_ROLE_TAKING_OVER)
-		err = cluster_bind_port(c);
+	if (!err)
+		err = cluster_bind_port(c, lb_service_state(s).role == LB_ROLE_TAKING_OVER &&
+						   !s->before_lacks_cluster_port);
 	if (err)
 		return err;
 	lb_timer_start(c->loop, &c->timer, 0);
@@ -547,7 +551,27 @@ struct lb_limits *lb_cluster_limits(const struct lb_cluster *c)
 	return c ? c->limits : NULL;
 }
 
+static int cluster_save(struct lb_service *s, const struct lb_parcel *p)
+{
+	const struct lb_cluster *c = s->cluster;
+
+	return lb_parcel_put(p, "cluster_port",
+			     json_integer(c && c->bound ? lb_addr_port(&c->config->bind_addr) : 0));
+}
+
+static int cluster_restore(struct lb_service *s, const struct lb_parcel *p)
+{
+	const json_t *port = json_object_get(p->json, "cluster_port");
+
+	s->before_lacks_cluster_port =
+		port && lb_parcel_number(port) != lb_addr_port(&s->config->cluster.bind_addr);
+	return 0;
+}
+
 const struct lb_part lb_part_cluster = {
+	.occasions = LB_AT_OFFER,
+	.save = cluster_save,
+	.restore = cluster_restore,
 	.cluster_ready = cluster_part_open,
 	.reloaded = cluster_reloaded,
 	.silence = cluster_silence,

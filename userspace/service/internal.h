@@ -146,11 +146,13 @@ struct lb_service {
 	struct lb_predecessor before; /* the previous daemon, under <lock> */
 	/* running number that spreads the previous daemon's flows over the workers */
 	uint32_t next_worker;
-	bool took_denied; /* `acl_cut_existing` has yet to end one of these flows */
+	bool before_lacks_cluster_port; /* it has said that it is not at our `cluster.bind_addr` */
+	bool took_denied;               /* `acl_cut_existing` has yet to end one of these flows */
 
 	/* --- the daemon that takes over from this one --- */
 	struct lb_service_self self;
 	struct stat acl_file; /* the one that acl_cut.c has written or read last */
+	pid_t spawned;        /* atomic: the process that `lbctl upgrade` has started last */
 	pid_t successor;      /* atomic: the process that has taken over; 0: none has */
 	uint64_t transit_ms;  /* atomic: see lb_service_transit_ms() */
 	bool commit_claimed;  /* atomic: set by lb_service_claim_commit() */

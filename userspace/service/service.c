@@ -426,6 +426,11 @@ pid_t lb_service_successor(const struct lb_service *s)
 	return __atomic_load_n(&s->successor, __ATOMIC_ACQUIRE);
 }
 
+void lb_service_note_spawned(struct lb_service *s, pid_t pid)
+{
+	__atomic_store_n(&s->spawned, pid, __ATOMIC_RELEASE);
+}
+
 uint64_t lb_service_transit_ms(const struct lb_service *s)
 {
 	return __atomic_load_n(&s->transit_ms, __ATOMIC_ACQUIRE);

@@ -170,6 +170,8 @@ const struct lb_service_self *lb_service_self(const struct lb_service *s);
 const char *lb_service_refuses_takeover(const struct lb_service *s, bool beside);
 /* Returns the process that has taken over; 0: none has. */
 pid_t lb_service_successor(const struct lb_service *s);
+/* Notes the process that `lbctl upgrade` has started. After a stop it may not take over. */
+void lb_service_note_spawned(struct lb_service *s, pid_t pid);
 /*
  * Returns until when flows were last on their way to the successor, by lb_clock_ms(). Neither
  * daemon lists such a flow. UINT64_MAX: some are on their way now; 0: none ever was.

@@ -13,6 +13,7 @@ import pytest
 
 from lbtest import dns, takeover
 from lbtest.daemon import rule
+from lbtest.net import LB
 from lbtest.nodes import PORT, Nodes, captured
 from lbtest.process import PATIENCE, wait_until
 
@@ -246,6 +247,20 @@ def test_invalid_datagrams_are_counted_and_not_answered(cluster):
     wait_states(ds, all_alive(3), 1)
     assert not any(d.count_log("is (silent|dead)") for d in ds)
     assert ds[0].metric("l4lb_cluster_received_total") > before
+
+
+def test_a_takeover_fails_if_the_cluster_cannot_have_its_address(net, daemon):
+    def config(bind_addr):
+        return {"cluster": {"name": "a", "bind_addr": bind_addr, "insecure": True},
+                "rules": [rule("r", "127.0.0.1:6998", ["127.0.0.1:7998"], acceleration="relay")]}
+
+    with daemon(config("127.0.0.1:7946")) as d, \
+            net.call(LB, socket.socket, socket.AF_INET, socket.SOCK_DGRAM) as stranger:
+        stranger.bind(("127.0.0.1", 7947))
+        for bind_addr in ("192.0.2.9:7946", "127.0.0.1:7947"):
+            d.configure(config(bind_addr))
+            assert f"cluster: cannot bind {bind_addr}" in d.lbctl("upgrade").stderr
+            assert states(d) == {"a": "alive"}
 
 
 def test_a_cluster_without_a_valid_key_does_not_start(daemon, folder):

@@ -16,6 +16,7 @@ from .process import wait_until
 
 HELLO, WELCOME, REFUSE, LISTENERS, OWN, OFFERED, READY, FROZEN, KEEPS, TAKEN, YOURS, DRAINS, \
     STATE = range(1, 14)
+SYNC = 19
 MAGIC, PROTOCOL, TEXT_MAX = 0x6b34626c, 1, 256
 
 
@@ -93,6 +94,12 @@ class Peer:
         while not kinds or kinds[-1] not in (OFFERED, REFUSE, 0):
             kinds.append(self.recv()[0])
         return kinds
+
+    def freeze(self):
+        """After hello(): goes on up to the commit."""
+        assert self.take_offer()[-1] == OFFERED
+        self.send(READY)
+        assert self.recv()[0] == FROZEN
 
     def is_closed(self):
         """Reads until the daemon closes the connection."""

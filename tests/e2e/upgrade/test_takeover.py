@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from lbtest import bpf, lane as lanes, machine, takeover
-from lbtest.daemon import without_leases
+from lbtest.daemon import PROGRAM, rule, without_leases
 from lbtest.faults import Faults
 from lbtest.net import BACKEND, CLIENT, LB, LB_ADDR
 from lbtest.process import PATIENCE, SAN, run, wait_until
@@ -784,6 +784,41 @@ def test_lbctl_upgrade_starts_a_new_daemon_that_takes_over(net, daemon, echo):
     last = Upgraded(d, again["pid"])
     last.stop()
     d.check_gone()
+
+
+def test_an_upgrade_does_not_undo_a_stop_that_follows_it(net, folder, daemon, echo):
+    late, fifo = folder / "late", folder / "fifo"
+    os.mkfifo(fifo)
+    late.write_text(f'#!/bin/sh\ncat {fifo}\nexec {PROGRAM} "$@"\n')
+    late.chmod(0o755)
+    d = daemon(config(one(acceleration="relay", timeouts=DRAIN))).start()
+    flow = Flow(net)
+    with ThreadPoolExecutor() as pool:
+        upgrading = pool.submit(d.lbctl, "upgrade", "--binary", str(late))
+        with fifo.open("w"):
+            d.process.signal(signal.SIGTERM)
+            wait_until(lambda: d.count_log("draining"), 10, lambda: d.log)
+        assert upgrading.result().returncode == 1
+    assert d.count_log("has failed: this one is told to stop"), d.log
+    flow.end()
+    wait_ended(d)
+
+
+def test_a_stop_during_the_commit_ends_the_takeover(daemon):
+    """With UDP, the old daemon waits for one more message of the new one."""
+    d = daemon(config(rule("u", "127.0.0.1:6998", ["127.0.0.1:7998"], protocol="udp",
+                           acceleration="relay"))).start()
+    with Peer(d) as peer:
+        peer.hello()
+        peer.freeze()
+        peer.send(takeover.TAKEN, bytes([1]) + bytes(7))
+        while (kind := peer.recv()[0]) != takeover.SYNC:
+            assert kind
+        d.process.signal(signal.SIGTERM)
+        peer.send(takeover.SYNC)
+        assert peer.is_closed()
+    wait_ended(d)
+    assert d.count_log("has failed: this one is told to stop"), d.log
 
 
 def test_an_upgrade_that_fails_says_why(served, folder):

@@ -26,6 +26,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/notify.h"
+#include "base/signals.h"
 #include "daemon/upgrade/flows.h"
 #include "daemon/upgrade/names.h"
 #include "daemon/upgrade/release.h"
@@ -144,7 +145,11 @@ static void offer_give_up(struct lb_takeover_offer *o, const char *why)
 
 static void offer_give_up_for(struct lb_takeover_offer *o, int err)
 {
-	offer_give_up(o, err == -ECONNRESET || err == -EPIPE ? "it is gone" : strerror(-err));
+	if (err == -ECANCELED)
+		offer_give_up(o, "this one is told to stop");
+	else
+		offer_give_up(o,
+			      err == -ECONNRESET || err == -EPIPE ? "it is gone" : strerror(-err));
 }
 
 static void offer_refuse(struct lb_takeover_offer *o, const char *why)
@@ -356,6 +361,21 @@ static int offer_send_ports_ahead(struct lb_takeover_offer *o, uint32_t *sent)
 	return err ? err : lb_takeover_set_timeout(o->peer, SEND_MS);
 }
 
+/*
+ * Whether the takeover would undo a stop: its signal has come meanwhile, or after `lbctl upgrade`.
+ * Any other daemon that comes during a stop is a new start, and may take over.
+ */
+static bool offer_undoes_stop(const struct lb_takeover_offer *o)
+{
+	const struct lb_service *s = o->service;
+
+	if (s->shares)
+		return false;
+	if (lb_service_state(s).stop)
+		return o->them.pid == __atomic_load_n(&s->spawned, __ATOMIC_ACQUIRE);
+	return lb_stop_is_pending();
+}
+
 /* Sends what must not change any more, and then YOURS. <ports>: how many are sent. */
 static int offer_send_rest(struct lb_takeover_offer *o, bool takes_udp, uint32_t ports, int state)
 {
@@ -368,6 +388,8 @@ static int offer_send_rest(struct lb_takeover_offer *o, bool takes_udp, uint32_t
 	err = err ?: lb_parts_save(o->service, &p);
 	if (!err && takes_udp)
 		err = lb_takeover_udp_send(o->service, o->peer, &ports);
+	if (!err && offer_undoes_stop(o))
+		err = -ECANCELED;
 	return err ?: lb_takeover_send(o->peer, LB_TAKEOVER_YOURS, NULL, 0, &state, 1);
 }
 
