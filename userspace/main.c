@@ -4,7 +4,8 @@
  * returns the exit code. No other file may call exit().
  *
  * Exit codes: 0 success, 1 invalid configuration, 2 invalid command line, 3 the system refused
- * something, 4 the daemon was told to stop and has cut some connections.
+ * something, 4 the daemon was told to stop and has cut some connections. The supervisor
+ * passes them on, but exits with 75 if a start has failed while the previous daemon serves on.
  */
 #include <errno.h>
 #include <getopt.h>
@@ -21,6 +22,7 @@
 #include "base/listen_fds.h"
 #include "base/log.h"
 #include "base/log_queue.h"
+#include "base/notify.h"
 #include "base/plural.h"
 #include "base/version.h"
 #include "config/load.h"
@@ -30,6 +32,7 @@
 #include "daemon/restart.h"
 #include "daemon/run.h"
 #include "daemon/start.h"
+#include "daemon/supervisor.h"
 #include "daemon/upgrade/takeover.h"
 #include "kernel/admission/admit.h"
 #include "kernel/caps.h"
@@ -101,7 +104,7 @@ static void main_print_help(FILE *out)
 	      "                        left in the kernel; its open connections break\n"
 	      "      --exec-stop       for ExecStop= of a systemd unit: stop the daemon\n"
 	      "      --stand-in        take over until the next start; --exec-stop uses this\n"
-	      "                        at a restart\n"
+	      "                        to restart a daemon that has no supervisor\n"
 	      "      --version         print the version\n"
 	      "  -h, --help            print this help\n"
 	      "\n"
@@ -114,7 +117,8 @@ static void main_print_help(FILE *out)
 	      "\n"
 	      "Exit codes: 0 success, 1 invalid configuration, 2 invalid command line, 3 the "
 	      "system\n"
-	      "refused something, 4 told to stop, and some connections were cut.\n"
+	      "refused something, 4 told to stop, and some connections were cut, 75 a\n"
+	      "restart by systemd has failed, and the previous daemon serves on.\n"
 	      "\n"
 	      "See also: man layer4-lb, man lb.yaml, lbctl --help\n",
 	      out);
@@ -268,6 +272,26 @@ static void main_return_large_blocks(void)
 	(void)mallopt(M_MMAP_THRESHOLD, 128 * 1024);
 }
 
+/* `systemctl status` shows this, even when later lines of the log have pushed the cause out. */
+static void main_notify_failure(const char *cause)
+{
+	if (lb_supervisor_is_used())
+		(void)lb_notify("STATUS=not started: %.380s", cause);
+}
+
+static void main_notify_first_error(const struct lb_config_notices *notices, const char *path)
+{
+	char text[LB_LOG_LAST_MAX];
+
+	for (size_t i = 0; i < notices->count; i++) {
+		if (notices->items[i].severity != LB_CONFIG_ERROR)
+			continue;
+		(void)lb_config_notice_format(&notices->items[i], path, text, sizeof(text));
+		main_notify_failure(text);
+		return;
+	}
+}
+
 /*
  * Logs why the start has failed, unless an error has been logged already. `lbctl upgrade` prints
  * the last error of the log, so a less exact one must not follow.
@@ -279,6 +303,7 @@ static void main_log_failure(int err)
 	lb_log_last_error(said);
 	if (!*said)
 		lb_err("not started: %s", strerror(-err));
+	main_notify_failure(*said ? said : strerror(-err));
 }
 
 /*
@@ -293,6 +318,9 @@ static int main_find_before(struct lb_run *r, const struct options *o, struct lb
 
 	if (o->takeover) {
 		err = lb_takeover_begin(&r->before, o->instance, o->stand_in, handed);
+		/* The supervisor has set it for this greeting alone. */
+		if (!o->stand_in)
+			unsetenv("MAINPID");
 		r->upgrades = true;
 		r->stands_in =
 			o->stand_in || lb_instance_state(o->instance) == LB_INSTANCE_STANDS_IN;
@@ -469,6 +497,8 @@ static enum exit_code main_with_config(const struct options *o)
 		main_queue_notices(&notices, o->config);
 	else
 		lb_config_notices_print(&notices, o->config, stderr);
+	if (err)
+		main_notify_first_error(&notices, o->config);
 	if (err == -ENOMEM) {
 		fprintf(stderr, "%s: out of memory\n", o->config);
 		return EXIT_SYSTEM;
@@ -526,11 +556,23 @@ static enum exit_code main_start_again(char **argv)
 	return EXIT_SYSTEM;
 }
 
+/* Returns the exit code in the supervisor, and -1 in any other process. */
+static int main_supervise(const struct options *o)
+{
+	const struct lb_supervisor_opts opts = {o->argv, o->instance, o->takeover};
+
+	if (o->action != ACTION_RUN || o->share)
+		return -1;
+	main_hold_signals();
+	return lb_supervisor_run(&opts);
+}
+
 int main(int argc, char **argv)
 {
 	struct options o = {.argv = argv};
 	char error[LB_LOG_LAST_MAX];
 	enum exit_code code;
+	int supervised;
 
 	lb_last_words_inherit();
 	if (main_parse_options(argc, argv, &o))
@@ -538,6 +580,9 @@ int main(int argc, char **argv)
 	if (!o.config)
 		o.config = main_find_config();
 	lb_clock_follow_kernel();
+	supervised = main_supervise(&o);
+	if (supervised >= 0)
+		return supervised;
 	lb_caps_raise();
 	if (o.action == ACTION_RUN)
 		lb_pin_service_claim();

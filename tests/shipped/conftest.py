@@ -126,7 +126,7 @@ def event(record_property):
         traffic = Traffic(host)
         try:
             with traffic:
-                yield
+                yield traffic
             wait, rule = max(traffic.waits)
             record_property("row", [name, *(str(len(traffic.cut(r))) for r in RULES),
                                     str(len(traffic.failed)), f"{wait:.2f} s"])

@@ -65,16 +65,25 @@ def user(host):
     return host.sh(f"ps -o user:20= {unit(host, 'MainPID')}")
 
 
+def daemon(host):
+    return host.ctl("status")["pid"]
+
+
 def replace(host, command):
-    """Runs a command, and waits until a new main process is the only daemon."""
-    before = unit(host, "MainPID")
+    """Runs a command, and waits until a new daemon is the only one, below the main process."""
+    before = daemon(host)
     host.sh(command)
-    host.wait(f"""main=$(systemctl show -P MainPID layer4-lb); [ $main != {before} ]
-        [ "$(pidof layer4-lb)" = $main ]; systemctl is-active layer4-lb""")
+    host.wait(f"""only=$(pgrep -x layer4-lb); [ "$only" != {before} ]
+        [ $(ps -o ppid= "$only") = $(systemctl show -P MainPID layer4-lb) ]
+        systemctl is-active layer4-lb""")
 
 
 def upgrade(host):
     replace(host, "dpkg -i --force-confold /mnt/new.deb")
+
+
+def refused(traffic):
+    return [rule for rule, error in traffic.failed if isinstance(error, ConnectionRefusedError)]
 
 
 def assert_gone(host):
@@ -89,8 +98,8 @@ def assert_stop_drains(host, during_restart=False):
     flows = hold(host, PLAIN if during_restart else tuple(RULES))
     unmovable = hold(host, ("tls",))
     if during_restart:
-        host.sh("systemctl restart --no-block layer4-lb")
-        host.wait("grep awaits /run/layer4-lb/lock")
+        assert not host.succeeds(f"sed -i s/access_log/typo/ {CONFIG}; systemctl restart layer4-lb")
+        host.wait("systemctl show -P StatusText layer4-lb | grep 'serves on'")
     host.sh("systemctl stop --no-block layer4-lb")
     close(unmovable)
     host.wait(f"[ -z \"$(ss -Hltn sport {RULES['relay'].port})\" ]")
@@ -126,7 +135,8 @@ def test_the_installed_service_is_valid_confined_and_off(host):
 
     host.sh("systemctl start layer4-lb")
     assert user(host) == "layer4-lb"
-    host.sh(f"cd /proc/{unit(host, 'MainPID')}; grep 'Seccomp:.2' status; grep ' / ro,' mountinfo")
+    host.sh(f"grep 'CapPrm:.0*$' /proc/{unit(host, 'MainPID')}/status")
+    host.sh(f"cd /proc/{daemon(host)}; grep 'Seccomp:.2' status; grep ' / ro,' mountinfo")
     assert host.sh(RESERVED) == "10240-29999"
     assert "Landlock" not in host.sh("journalctl -u layer4-lb")
     stranger = "setpriv --reuid=65534 --regid=65534"
@@ -146,8 +156,11 @@ def test_flows_outlive_a_reload_a_restart_and_a_crash(host, event):
         host.sh(f"sed -i s/typo/access_log/ {CONFIG}; systemctl reload layer4-lb")
     with event(host, f"Debian {host.release}: restart"):
         replace(host, "systemctl restart layer4-lb")
-    with event(host, f"Debian {host.release}: crash", keeps=PINNED, gap=True):
-        replace(host, f"kill -KILL {unit(host, 'MainPID')}")
+    # The daemon ends with its supervisor, and the other way round.
+    with event(host, f"Debian {host.release}: crash", keeps=PINNED, gap=True) as traffic:
+        replace(host, f"kill -KILL {daemon(host) if host.release == 12 else unit(host, 'MainPID')}")
+    assert not refused(traffic)
+    assert unit(host, "NRestarts") == "1"
 
 
 @both_releases
@@ -276,24 +289,48 @@ def test_a_stop_during_a_restart_drains(host):
 @both_releases
 def test_a_stop_during_an_upgrade_ends_the_new_daemon_too(host):
     serve(host)
-    # The takeover completes during this delay.
+    # The takeover comes to its commit during this delay.
     host.write(CONFIG, {"shutdown_delay_ms": "5s", "rules": rules()})
     host.sh("""lbctl reload; lbctl upgrade &
-        until [ $(pidof layer4-lb | wc -w) = 2 ] || ! kill -0 $!; do sleep 0.01; done
+        until [ $(pgrep -cx layer4-lb) = 2 ] || ! kill -0 $!; do sleep 0.01; done
         systemctl stop layer4-lb""")
     assert_gone(host)
 
 
-def test_a_restart_with_a_broken_file_drains_and_fails(host):
+BINARY = "/usr/sbin/layer4-lb"
+# How to keep a new daemon from starting, how to mend that, and what `systemctl status` says.
+FAULTS = {
+    "a typo": (f"sed -i s/access_log/typo/ {CONFIG}", f"sed -i s/typo/access_log/ {CONFIG}",
+               "typo: unknown key"),
+    "a missing address": (f"sed -i s/0.0.0.0:804/192.0.2.9:804/ {CONFIG}",
+                          f"sed -i s/192.0.2.9/0.0.0.0/ {CONFIG}", "cannot listen on 192.0.2.9"),
+    "a broken binary": (f"chmod -x {BINARY}", f"chmod +x {BINARY}", "203/EXEC"),
+}
+
+
+@pytest.mark.parametrize("host, faults", [(12, ("a typo", "a broken binary")),
+                                          (13, ("a missing address",))], indirect=["host"])
+def test_a_restart_that_fails_takes_nothing_down(host, event, faults):
+    serve(host, upgrade_drain_ms="1h")
+    with event(host, f"Debian {host.release}: failed restarts", keeps=RULES):
+        for spoil, mend, cause in map(FAULTS.get, faults):
+            before = daemon(host)
+            assert not host.succeeds(f"{spoil}; systemctl restart layer4-lb")
+            host.wait(f"systemctl status -n 0 layer4-lb | grep '{cause}'")
+            assert daemon(host) == before
+            host.sh(f"{mend}; systemctl start layer4-lb || systemctl start layer4-lb")
+            assert daemon(host) != before
+
+
+def test_clients_wait_for_a_killed_stand_in_but_not_for_a_daemon_that_cannot_start(host, event):
     serve(host)
-    flows = hold(host)
-    assert not host.succeeds(f"sed -i s/access_log/typo/ {CONFIG}; systemctl restart layer4-lb")
-    assert "new clients wait" not in host.sh("journalctl -u layer4-lb")
-    assert_gone(host)
-    assert_logged(host, flows)
-    close(flows)
-    host.sh(f"sed -i s/typo/access_log/ {CONFIG}; systemctl restart layer4-lb")
-    close(hold(host))
+    spoil, mend, _ = FAULTS["a typo"]
+    with event(host, "Debian 12: the stand-in is killed", keeps=PINNED, gap=True) as traffic:
+        assert not host.succeeds(f"{spoil}; systemctl restart layer4-lb")
+        replace(host, f"{mend}; kill -KILL {daemon(host)}")
+    assert not refused(traffic)
+    host.sh(f"{FAULTS['a broken binary'][0]}; kill -KILL {daemon(host)}")
+    host.wait('[ -z "$(ss -Hltun)" ]')
 
 
 @pytest.mark.parametrize("crash", [False, True])
@@ -307,7 +344,7 @@ def test_an_old_daemon_that_keeps_tls_flows_delays_no_start_and_ends_with_a_stop
         host.wait("[ $(systemctl show -P NRestarts layer4-lb) = 1 ]; lbctl ready", 20)
     for flow in flows:
         flow.ask()
-    assert len(host.sh("pidof layer4-lb").split()) == 2
+    assert host.sh("pgrep -cx layer4-lb") == "2"
     host.sh("systemctl stop layer4-lb")
     assert_gone(host)
     assert_logged(host, flows)

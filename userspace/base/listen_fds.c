@@ -36,8 +36,6 @@ struct lb_listen_fds {
 	size_t inherited; /* so many of the first entries are from systemd */
 };
 
-static bool any_stored;
-
 int lb_listen_fds_new(struct lb_listen_fds **ret)
 {
 	struct lb_listen_fds *l = calloc(1, sizeof(*l));
@@ -85,7 +83,7 @@ int lb_listen_fds_add(struct lb_listen_fds *l, int fd, const char *name)
 	ino_t socket = fds_socket_of(fd);
 	struct entry *e;
 
-	/* At a restart, a socket unit's listener comes from systemd and from the stand-in. */
+	/* One socket may come from a socket unit, from systemd's store and from a stand-in. */
 	for (size_t i = 0; socket && i < l->inherited; i++)
 		if (l->entries[i].socket == socket) {
 			close(fd);
@@ -125,22 +123,16 @@ int lb_listen_fds_inherit(struct lb_listen_fds *l)
 	for (int i = 0; i < count && !err; i++) {
 		const char *name = strsep(&left, ":");
 
-		any_stored = any_stored || (name && !strcmp(name, LB_LISTEN_FDS_STORED));
 		/* Skip a descriptor that the environment announces but that is not open. */
 		if (fcntl(FIRST_FD + i, F_SETFD, FD_CLOEXEC))
 			continue;
 		err = lb_listen_fds_add(l, FIRST_FD + i, name && *name ? name : "unknown");
+		l->inherited = l->count;
 	}
-	l->inherited = l->count;
 	unsetenv("LISTEN_PID");
 	unsetenv("LISTEN_FDS");
 	unsetenv("LISTEN_FDNAMES");
 	return err;
-}
-
-bool lb_listen_fds_were_stored(void)
-{
-	return any_stored;
 }
 
 static struct entry *fds_find(const struct lb_listen_fds *l, int protocol,

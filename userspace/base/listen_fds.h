@@ -11,9 +11,6 @@
 
 struct lb_listen_fds;
 
-/* The name of sockets that an earlier daemon has put into systemd's store: see daemon/restart.h. */
-#define LB_LISTEN_FDS_STORED "layer4-lb-listener"
-
 /* 0 or -ENOMEM. */
 int lb_listen_fds_new(struct lb_listen_fds **ret);
 /*
@@ -22,8 +19,6 @@ int lb_listen_fds_new(struct lb_listen_fds **ret);
  * -errno.
  */
 int lb_listen_fds_inherit(struct lb_listen_fds *l);
-/* Whether lb_listen_fds_inherit() has found sockets from systemd's store. */
-bool lb_listen_fds_were_stored(void);
 /* Takes over <fd>, which the log calls <name>. 0, or -ENOMEM with <fd> left alone. */
 int lb_listen_fds_add(struct lb_listen_fds *l, int fd, const char *name);
 

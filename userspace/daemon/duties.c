@@ -25,6 +25,16 @@ bool lb_run_is_stop(int sig)
 	return sig == SIGTERM || sig == SIGINT || sig == SIGUSR2 || sig == LB_RESTART_SIGNAL;
 }
 
+bool lb_run_is_echo(struct lb_run *r, int sig, int code)
+{
+	bool passed = code == SI_QUEUE, is_echo = r->heard[!passed] && !r->heard[passed];
+
+	if (!lb_run_is_stop(sig) || sig == LB_RESTART_SIGNAL)
+		return false;
+	r->heard[passed] = true;
+	return is_echo;
+}
+
 void lb_run_notify_ready(struct lb_service *service)
 {
 	struct lb_reload_report r = lb_service_reloads(service);

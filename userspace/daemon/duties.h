@@ -10,6 +10,11 @@
 
 /* Whether the signal tells the daemon to stop. */
 bool lb_run_is_stop(int sig);
+/*
+ * Whether this signal to stop only repeats the first. A signal to all processes of the service
+ * comes twice, directly and through the supervisor. <code> is its si_code.
+ */
+bool lb_run_is_echo(struct lb_run *r, int sig, int code);
 /* Tells the service manager that the daemon serves. */
 void lb_run_notify_ready(struct lb_service *service);
 /*

@@ -13,9 +13,11 @@
 #include "base/notify.h"
 #include "base/plural.h"
 #include "daemon/duties.h"
+#include "daemon/fd_store.h"
 #include "daemon/restart.h"
 #include "daemon/run.h"
 #include "daemon/stop.h"
+#include "daemon/supervisor.h"
 #include "daemon/upgrade/offer.h"
 #include "flow/account/access_log.h"
 #include "service/acl_cut.h"
@@ -122,12 +124,14 @@ static bool ending_withdraws(const struct lb_service *s)
 static bool ending_pause(struct lb_run *r)
 {
 	const struct timespec step = {.tv_nsec = DRAIN_STEP_MS * 1000000L};
-	int sig = sigtimedwait(&r->signals, NULL, &step);
+	siginfo_t info;
+	int sig = sigtimedwait(&r->signals, &info, &step);
 
 	if (sig == SIGUSR1)
 		lb_run_reopen_log(r->service);
-	/* systemd sends its signal to a daemon that became the main process during ExecStop=. */
-	if (!lb_run_is_stop(sig) || (sig == LB_RESTART_SIGNAL && r->told))
+	/* A restart concerns only the daemon that serves. */
+	if (!lb_run_is_stop(sig) || sig == LB_RESTART_SIGNAL ||
+	    lb_run_is_echo(r, sig, info.si_code))
 		return true;
 	if (ending_withdraws(r->service) && lb_service_state(r->service).role == LB_ROLE_OWNER &&
 	    lb_stop_hand_over_to_heir(r->service))
@@ -211,6 +215,17 @@ static void ending_drain(struct lb_run *r)
 				&idle_ms));
 }
 
+/* At a stop systemd must not keep the listeners, because no next daemon would serve them. */
+static void ending_leave_listeners(struct lb_service *s)
+{
+	if (lb_service_is_former(s))
+		return;
+	if (lb_restart_is_coming())
+		lb_fd_store_keep_all(s);
+	else if (lb_supervisor_is_used())
+		(void)lb_fd_store_clear();
+}
+
 bool lb_run_stop(struct lb_run *r)
 {
 	uint64_t begin_ms = lb_clock_ms();
@@ -227,8 +242,7 @@ bool lb_run_stop(struct lb_run *r)
 	 * closes.
 	 */
 	lb_takeover_offer_cancel(r->offer, "this one is told to stop");
-	if (!lb_service_is_former(r->service) && lb_restart_is_coming())
-		lb_restart_keep_listeners(r->service);
+	ending_leave_listeners(r->service);
 	ending_drain(r);
 	/* The next daemon gets the final counters. */
 	lb_takeover_offer_tell(r->offer, 0);

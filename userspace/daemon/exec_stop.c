@@ -21,6 +21,8 @@
 #include "base/log.h"
 #include "base/notify.h"
 #include "daemon/restart.h"
+#include "daemon/restart_files.h"
+#include "daemon/supervisor.h"
 #include "service/spawn.h"
 
 #define LOOK_MS       10
@@ -95,7 +97,7 @@ static bool exec_stop_start_stand_in(pid_t daemon)
 		lb_warn("restart: no stand-in takes over (%s), so the open flows drain", why);
 	/* Exit code 1: no daemon will start with this configuration, so clients must not wait. */
 	if (!err && stand_in.status == W_EXITCODE(1, 0))
-		lb_restart_end();
+		lb_restart_file_remove(LB_RESTART_COMING);
 	lb_cleanup_close(&stand_in.fd);
 	return !why;
 }
@@ -103,19 +105,24 @@ static bool exec_stop_start_stand_in(pid_t daemon)
 int lb_exec_stop(void)
 {
 	pid_t pid = lb_notify_main_pid();
-	bool replaced;
+	int sig = SIGTERM;
 	LB_AUTO_CLOSE int fd = -1;
 	int err;
 
 	if (!pid)
 		return 0;
 	fd = (int)syscall(SYS_pidfd_open, pid, 0);
-	replaced = fd >= 0 && lb_restart_is_coming() && exec_stop_start_stand_in(pid);
+	if (fd >= 0 && lb_restart_is_coming()) {
+		if (lb_supervisor_is(pid))
+			sig = LB_RESTART_SIGNAL;
+		else if (exec_stop_start_stand_in(pid))
+			sig = 0;
+	}
 	/*
 	 * systemd itself would not wait for a daemon that an older version has started in an
 	 * upgrade. It limits this wait by TimeoutStopSec=, which the daemon extends.
 	 */
-	if (fd >= 0 && (replaced || !syscall(SYS_pidfd_send_signal, fd, SIGTERM, NULL, 0)) &&
+	if (fd >= 0 && (!sig || !syscall(SYS_pidfd_send_signal, fd, sig, NULL, 0)) &&
 	    poll(&(struct pollfd){.fd = fd, .events = POLLIN}, 1, -1) > 0)
 		return 0;
 	err = errno == ESRCH ? 0 : -errno;

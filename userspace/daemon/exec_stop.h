@@ -4,8 +4,9 @@
 #define LB_DAEMON_EXEC_STOP_H
 
 /*
- * Stops the daemon that MAINPID names, and waits for its end. At a restart a stand-in first takes
- * over. Returns 0, also without MAINPID, or -errno after a message.
+ * Stops the process that MAINPID names, and waits for its end. If that is a daemon without a
+ * supervisor, a restart first starts a stand-in, which takes over from it. Returns 0, also without
+ * MAINPID, or -errno after a message.
  */
 int lb_exec_stop(void);
 

@@ -6,7 +6,7 @@
 
 extern const struct lb_part lb_part_exporter, lb_part_health_ports, lb_part_counters,
 	lb_part_backends, lb_part_causes, lb_part_removed_rules, lb_part_rates,
-	lb_part_sticky_clients;
+	lb_part_sticky_clients, lb_part_fd_store;
 
 /* Parts also follow the host in this order. A floating source is known before graft tells nat. */
 static const struct lb_part *const opening[] = {
@@ -25,6 +25,7 @@ static const struct lb_part *const opening[] = {
 	&lb_part_causes,        &lb_part_removed_rules,
 	&lb_part_rates,         &lb_part_sticky_clients,
 	&lb_part_saved_health,  &lb_part_removed_backends,
+	&lb_part_fd_store,
 };
 /*
  * In service, a part may depend on those before it. So parts let go from last to first. The
@@ -46,6 +47,7 @@ static const struct lb_part *const serving[] = {
 	&lb_part_changes,       &lb_part_backends,
 	&lb_part_causes,        &lb_part_removed_rules,
 	&lb_part_rates,         &lb_part_sticky_clients,
+	&lb_part_fd_store,
 };
 _Static_assert(sizeof(serving) == sizeof(opening), "each part is in both arrays");
 

@@ -1,121 +1,118 @@
 /* SPDX-License-Identifier: MIT */
-/*
- * See restart.h. At a stop, systemd must never get the sockets: clients would wait for a daemon
- * that does not come.
- */
+/* See restart.h. Decides whether a daemon stands in, and for how long. */
 #include "daemon/restart.h"
 
-#include <limits.h>
+#include <poll.h>
 #include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "base/cleanup.h"
-#include "base/listen_fds.h"
+#include "base/clock.h"
 #include "base/log.h"
 #include "base/notify.h"
-#include "base/plural.h"
+#include "daemon/fd_store.h"
+#include "daemon/restart_files.h"
+#include "daemon/run.h"
+#include "daemon/supervisor.h"
+#include "daemon/upgrade/offer.h"
+#include "daemon/upgrade/takeover.h"
+#include "service/instance.h"
 #include "service/internal.h"
-#include "service/spawn.h"
-#include "udp/udp.h"
-#include "worker.h"
 
-struct keeping {
-	int fds[LB_NOTIFY_FDS_MAX];
-	uint32_t count; /* in <fds> */
-	uint32_t kept;
-	int err;
-};
-
-static bool restart_name_sign(char path[PATH_MAX])
-{
-	const char *folders = getenv("RUNTIME_DIRECTORY");
-	int len;
-
-	if (!folders)
-		return false;
-	/* systemd may name several folders, with colons in between. The first one is ours. */
-	len = snprintf(path, PATH_MAX, "%.*s/restart", (int)strcspn(folders, ":"), folders);
-	return len > 0 && len < PATH_MAX;
-}
+/* How long a stand-in waits for the first attempt. systemd may restart other services before. */
+#define FIRST_MS 30000
+/* The same after an attempt has failed. The next one follows at once, unless a stop has come. */
+#define NEXT_MS 10000
+/* The longest wait for the previous daemon to pass the role of the main process on. */
+#define PASS_ON_MS 1000
 
 bool lb_restart_is_coming(void)
 {
-	char path[PATH_MAX];
-
-	return restart_name_sign(path) && !access(path, F_OK);
+	return lb_restart_file_time(LB_RESTART_COMING);
 }
 
-bool lb_restart_begin(const struct lb_service *s)
+/* Returns why the next daemon could not take over, or NULL. */
+static const char *restart_find_obstacle(const struct lb_service *s)
 {
-	char path[PATH_MAX], main_pid[32];
-	struct lb_spawn p = {s->self.binary, s->self.argv, "--exec-stop", .variable = main_pid};
-	int err;
+	char path[PATH_MAX];
+	struct stat st;
 
-	if (!restart_name_sign(path) || mkdir(path, 0700))
+	if (!lb_supervisor_is_used())
+		return "it has no supervisor";
+	/* systemd has given the folder to the new User= for the commands of ExecStop=. */
+	if (!lb_restart_file_path("", path) || stat(path, &st) || st.st_uid != geteuid())
+		return "the service has another user now";
+	return lb_service_refuses_takeover(s, false);
+}
+
+static void restart_stand_in(struct lb_run *r)
+{
+	r->stands_in = true;
+	r->met_ms = lb_clock_ms();
+	lb_instance_set_state(r->service->instance, LB_INSTANCE_STANDS_IN);
+	lb_restart_file_remove(LB_RESTART_COMING);
+}
+
+bool lb_restart_begin(struct lb_run *r)
+{
+	const char *obstacle = restart_find_obstacle(r->service);
+	char path[PATH_MAX];
+
+	if (r->stands_in)
+		return true;
+	if (obstacle) {
+		lb_warn("restart: this daemon cannot stand in (%s), so the open flows drain",
+			obstacle);
+		/* systemd skips ExecStop= while the service starts or reloads. */
+		if (lb_restart_file_path(LB_RESTART_COMING, path))
+			(void)mkdir(path, 0700);
 		return false;
-	snprintf(main_pid, sizeof(main_pid), "MAINPID=%d", getpid());
-	err = lb_spawn(&p);
-	if (err)
-		lb_warn("restart: %s cannot be started: %s", p.binary, strerror(-err));
-	lb_cleanup_close(&p.fd);
-	return !err;
+	}
+	/* The process of an upgrade ends with the supervisor. */
+	lb_takeover_offer_cancel(r->offer, "the service restarts");
+	lb_info("restart: this daemon serves until the next one has taken over");
+	restart_stand_in(r);
+	lb_supervisor_dismiss();
+	return true;
 }
 
-static void restart_send(struct keeping *k)
+void lb_restart_end(struct lb_run *r)
 {
-	int err = k->count ? lb_notify_fds("FDSTORE=1\nFDNAME=" LB_LISTEN_FDS_STORED, k->fds,
-					   k->count)
-			   : 0;
+	char pid[16];
 
-	if (err)
-		k->err = err;
-	else
-		k->kept += k->count;
-	k->count = 0;
+	snprintf(pid, sizeof(pid), "%d", getpid());
+	lb_restart_file_write(LB_RESTART_PID, pid);
+	if (r->stands_in) {
+		restart_stand_in(r);
+	} else if (!r->upgrades) {
+		lb_restart_file_remove(LB_RESTART_COMING);
+		lb_restart_file_remove(LB_RESTART_FAILED);
+	}
+	if (!lb_supervisor_is_used())
+		return;
+	/* Our notifications count once that daemon has sent MAINPID=, before its next message. */
+	if (r->upgrades && r->before) {
+		struct pollfd before = {.fd = lb_takeover_fd(r->before), .events = POLLIN};
+
+		(void)poll(&before, 1, PASS_ON_MS);
+		lb_supervisor_upgrade(r->service->self.binary);
+	}
+	lb_fd_store_open(r->service);
 }
 
-static void restart_add(void *arg, const struct lb_addr *addr, int fd)
+/* systemd removes the run directory at a stop, but version 252 not between two attempts. */
+bool lb_restart_is_abandoned(struct lb_run *r)
 {
-	struct keeping *k = arg;
+	long failed_s = lb_restart_file_time(LB_RESTART_FAILED);
+	pid_t main_pid = lb_notify_main_pid();
 
-	k->fds[k->count++] = fd;
-	if (k->count == LB_NOTIFY_FDS_MAX)
-		restart_send(k);
-}
-
-static void restart_add_all(struct lb_worker *w, uint32_t index, void *arg)
-{
-	lb_worker_visit_listeners(w, restart_add, arg);
-	if (lb_worker_env(w)->udp)
-		lb_udp_disown_listeners(lb_worker_env(w)->udp);
-}
-
-void lb_restart_keep_listeners(struct lb_service *s)
-{
-	struct keeping k = {0};
-
-	/* The workers run one after the other, because they share <k>. */
-	for (uint32_t i = 0; i < s->workers_count; i++)
-		lb_workers_do(&s->workers[i], 1, restart_add_all, &k);
-	restart_send(&k);
-	if (k.err)
-		lb_warn("restart: systemd did not take all listeners (%s): clients are refused "
-			"until the next daemon is up",
-			strerror(-k.err));
-	else
-		lb_info("restart: systemd keeps %s: new clients wait for the next daemon",
-			LB_COUNTED(k.kept, "listener"));
-}
-
-void lb_restart_end(void)
-{
-	char path[PATH_MAX];
-
-	if (restart_name_sign(path))
-		(void)rmdir(path);
-	if (lb_listen_fds_were_stored())
-		(void)lb_notify("FDSTOREREMOVE=1\nFDNAME=" LB_LISTEN_FDS_STORED);
+	if (lb_takeover_offer_timeout(r->offer) >= 0 || lb_supervisor_is_running() ||
+	    failed_s != r->failed_s || (main_pid && !kill(main_pid, 0)))
+		r->met_ms = lb_clock_ms();
+	r->failed_s = failed_s;
+	if (lb_clock_ms() - r->met_ms < (failed_s ? NEXT_MS : FIRST_MS) &&
+	    lb_instance_state(r->instance) != LB_INSTANCE_STOPPED)
+		return false;
+	lb_warn("restart: the next daemon does not come, so the stand-in stops");
+	return true;
 }

@@ -17,16 +17,17 @@
 #include "base/notify.h"
 #include "base/plural.h"
 #include "daemon/duties.h"
+#include "daemon/fd_store.h"
 #include "daemon/file_watch.h"
 #include "daemon/restart.h"
 #include "daemon/start.h"
 #include "daemon/stop.h"
+#include "daemon/supervisor.h"
 #include "daemon/upgrade/offer.h"
 #include "daemon/upgrade/takeover.h"
 #include "service/acl_cut.h"
 #include "service/edit_queue.h"
 #include "service/files.h"
-#include "service/instance.h"
 #include "service/internal.h"
 #include "service/path_watch.h"
 #include "service/reload.h"
@@ -38,8 +39,6 @@
  * Longest wait of poll(2) while removed rules still have flows, or while the file has just changed.
  */
 #define TICK_MS 50
-/* How long a stand-in waits for the next daemon. */
-#define STAND_IN_MS 30000
 
 /*
  * Looks at the files that the configuration names, such as certificates that expire. <fresh>: they
@@ -82,6 +81,8 @@ static int run_next_signal(struct lb_run *r)
 	struct signalfd_siginfo info;
 
 	if (read(r->signals_fd, &info, sizeof(info)) != sizeof(info))
+		return 0;
+	if (lb_run_is_echo(r, (int)info.ssi_signo, info.ssi_code))
 		return 0;
 	if (info.ssi_signo != SIGHUP || (pid_t)info.ssi_pid != getpid())
 		return (int)info.ssi_signo;
@@ -149,22 +150,6 @@ static bool run_end_soon(struct lb_run *r, int sig)
 	return false;
 }
 
-/* Whether a stand-in waits in vain. systemd removes the run directory when it stops the service. */
-static bool run_is_abandoned(struct lb_run *r)
-{
-	pid_t main_pid = lb_notify_main_pid();
-
-	if (r->before || lb_takeover_offer_timeout(r->offer) >= 0 ||
-	    (main_pid && !kill(main_pid, 0)))
-		r->met_ms = lb_clock_ms();
-	if (lb_clock_ms() - r->met_ms < STAND_IN_MS &&
-	    lb_instance_state(r->instance) != LB_INSTANCE_STOPPED)
-		return false;
-	lb_warn("restart: the next daemon does not come, so the stand-in stops");
-	r->told = SIGTERM;
-	return true;
-}
-
 /* Serves until a signal stops the daemon, or until another daemon has taken over. */
 static void run_serve(struct lb_run *r)
 {
@@ -192,14 +177,17 @@ static void run_serve(struct lb_run *r)
 			fds[5].fd = -1;
 		(void)poll(fds, LB_ARRAY_SIZE(fds), run_timeout(r, ms));
 		sig = run_next_signal(r);
-		if (sig == LB_RESTART_SIGNAL && !r->told && lb_restart_begin(r->service))
+		if (sig == LB_RESTART_SIGNAL && !r->told && lb_restart_begin(r))
 			continue;
 		if (lb_run_is_stop(sig) && run_end_soon(r, sig))
 			return;
 		if (r->end_ms && lb_clock_ms() >= r->end_ms)
 			return;
-		if (r->stands_in && run_is_abandoned(r))
+		if (r->stands_in && lb_restart_is_abandoned(r)) {
+			r->told = SIGTERM;
 			return;
+		}
+		lb_fd_store_catch_up(r->service);
 		if (sig == SIGHUP || run_is_reload_due(r))
 			run_reload(r);
 		if (sig == SIGUSR1)
@@ -267,14 +255,12 @@ bool lb_run_serve(struct lb_run *r)
 	lb_info("ready: %s, %s", LB_COUNTED(r->service->config->rules_count, "rule"),
 		LB_COUNTED(lb_service_workers(r->service), "worker"));
 	lb_watchdog_init(&r->watchdog);
-	if (r->stands_in)
-		lb_instance_set_state(r->service->instance, LB_INSTANCE_STANDS_IN);
-	if (r->stands_in || !r->upgrades)
-		lb_restart_end();
+	lb_restart_end(r);
 	lb_run_notify_ready(r->service);
 	run_serve(r);
-	/* A restart also waits for a daemon that an upgrade has replaced in the meantime. */
-	if (lb_takeover_offer_is_restart(r->offer) || (!r->told && lb_restart_is_coming()))
+	/* Without a supervisor, a restart also waits for a daemon that an upgrade has replaced. */
+	if (lb_takeover_offer_is_restart(r->offer) ||
+	    (!r->told && !lb_supervisor_is_used() && lb_restart_is_coming()))
 		r->told = SIGTERM;
 	return lb_run_stop(r);
 }

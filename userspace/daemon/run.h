@@ -37,7 +37,9 @@ struct lb_run {
 	bool ticking;      /* removed rules still have flows: the main thread looks again soon */
 	bool reload_waits; /* a reload is due as soon as no takeover is under way */
 	int told;          /* the signal that has told the daemon to stop; 0: none has */
-	uint64_t met_ms;   /* when a stand-in last had the previous or the next daemon beside it */
+	bool heard[2];     /* such a signal has come directly; through the supervisor */
+	uint64_t met_ms;   /* when a stand-in last noticed that the restart goes on */
+	long failed_s;     /* when it has last seen an attempt fail: see LB_RESTART_FAILED */
 	bool starts_again; /* the successor has ended, and this process has to serve again */
 	uint64_t came_ms;  /* when the last flow of the previous daemon came */
 	struct lb_takeover_offer *offer;

@@ -93,6 +93,12 @@ int lb_caps_drop(void)
 	return caps_verify(kept, bounding);
 }
 
+void lb_caps_drop_all(void)
+{
+	capng_clear(CAPNG_SELECT_CAPS);
+	(void)capng_apply(CAPNG_SELECT_CAPS);
+}
+
 void lb_caps_pass_on(bool on)
 {
 	if (capng_get_caps_process())

@@ -20,6 +20,8 @@ void lb_caps_raise(void);
  * CAP_SYS_ADMIN stays only where it stands in for CAP_BPF or CAP_PERFMON, as under Docker 20.10.
  */
 int lb_caps_drop(void);
+/* For a process that needs no capability. */
+void lb_caps_drop_all(void);
 /*
  * While this is on, programs that the calling thread starts have the capabilities that
  * lb_caps_drop() has kept (ambient capabilities). Without it only root's programs have

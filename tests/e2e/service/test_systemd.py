@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 """
-systemd's service protocol: notifications, a watchdog over all workers, passed listeners, and
-listeners that systemd keeps during a restart.
+systemd's service protocol: notifications, a watchdog over all workers, passed listeners, the
+supervisor, and listeners that systemd keeps.
 """
 import contextlib
 import ctypes
@@ -18,7 +18,7 @@ from pathlib import Path
 
 import pytest
 
-from lbtest import lane as lanes, reloading
+from lbtest import bpf, lane as lanes, reloading, takeover
 from lbtest.acceptor import Acceptor
 from lbtest.activation import HAND_IN, hand_in
 from lbtest.backends import Backend
@@ -244,9 +244,18 @@ class Store(Manager):
         self.runtime = folder / "run"
         self.runtime.mkdir()
         self.kept = []  # (name, descriptor)
+        self.lock, self.over = threading.Lock(), threading.Event()
+        self.thread = threading.Thread(target=self._keep_listening)
+        self.thread.start()
         self.store_path = str(folder / "store")
         self.server = Acceptor(socket.create_server(self.store_path, family=socket.AF_UNIX),
                                self._hand_back)
+
+    def _keep_listening(self):
+        """The daemon waits for the answer to BARRIER=1."""
+        while not self.over.is_set():
+            select.select([self.socket], [], [], 0.1)
+            self.listen()
 
     def _hand_back(self, conn, _):
         self.listen()
@@ -254,13 +263,17 @@ class Store(Manager):
         socket.send_fds(conn, [names.encode() or b"-"], [fd for _, fd in self.kept])
 
     def listen(self):
-        with contextlib.suppress(BlockingIOError):
+        with self.lock, contextlib.suppress(BlockingIOError):
             while True:
                 text, fds, _, _ = socket.recv_fds(self.socket, 4096, 250)
                 said = dict(x.split("=", 1) for x in text.decode().splitlines())
                 self.heard.append((time.monotonic(), said))
-                assert bool(fds) == ("FDSTORE" in said), said
-                self.kept += [(said["FDNAME"], fd) for fd in fds]
+                for fd in fds:
+                    if "FDSTORE" in said and not any(os.path.sameopenfile(fd, kept)
+                                                     for _, kept in self.kept):
+                        self.kept.append((said["FDNAME"], fd))
+                    else:
+                        os.close(fd)
                 if "FDSTOREREMOVE" in said:
                     self.drop(said["FDNAME"])
         return self.heard
@@ -274,6 +287,16 @@ class Store(Manager):
         return [*self.env(RUNTIME_DIRECTORY=self.runtime), sys.executable, "-c", _RESTORE,
                 self.store_path]
 
+    def start(self, d):
+        """Starts <d>. Its process is the supervisor, and its pid that of the daemon."""
+        skip = len(self.listen())
+        d.start()
+        self.wait_for("READY", skip)
+        d.pid = d.ctl("status")["pid"]
+        d.held = bpf.held(d.pid)
+        assert d.pid != d.process.pid
+        return d
+
     def announce_restart(self):
         """What ExecStop= of the unit does when systemd restarts the service."""
         (self.runtime / "restart").mkdir()
@@ -283,6 +306,8 @@ class Store(Manager):
 def store(folder):
     s = Store(folder)
     yield s
+    s.over.set()
+    s.thread.join()
     s.listen()
     s.drop()
     s.server.stop_listening()
@@ -335,13 +360,13 @@ def stop_but_for_listeners(d):
     return d.held
 
 
-def test_a_restart_refuses_nobody(net, daemon, store):
+def test_a_restart_with_a_drain_refuses_nobody(net, daemon, store):
     """Also with fewer workers, with more, and with a rule that is gone."""
     gone = rule("gone", "10.81.0.1:6873", ["%s:%d" % BACK])
     first = config(workers=3)
     first["rules"].append(gone)
     backend = Backend(net, BACK[1], echo)
-    d = daemon(first, wrap=store.wrap()).start()
+    d = store.start(daemon(first, wrap=store.wrap()))
     clients, earlier = Clients(net), {}
     try:
         for workers in (1, 2, 2):
@@ -352,8 +377,7 @@ def test_a_restart_refuses_nobody(net, daemon, store):
             assert listeners(net) and store.listen() and store.kept
             time.sleep(0.3)
             d.configure(config(workers=workers))
-            d.start()
-            wait_until(lambda: store.listen() and not store.kept, 5, "the store is empty again")
+            store.start(d)
         clients.wait_served(50)
     finally:
         clients.end()
@@ -365,7 +389,110 @@ def test_a_restart_refuses_nobody(net, daemon, store):
     d.stop()
     # A stop is no restart: nothing listens any more.
     assert not any("FDSTORE" in m for _, m in store.listen()[skip:]) and not listeners(net)
+    assert not store.kept
     backend.close()
+
+
+def ports(net):
+    """The ports of our rules at which some socket is, of TCP or UDP."""
+    found = run(*net.inside(LB), "ss", "-Hltun", "src", LISTEN[0]).stdout
+    return {int(port) for port in re.findall(r"10\.81\.0\.1:(68\d\d)", found)}
+
+
+def with_more(*more, **keys):
+    """The rule at LISTEN, and one for each (port, protocol)."""
+    both = config(**keys)
+    both["rules"] += [rule(f"r{port}", f"{LISTEN[0]}:{port}", ["%s:%d" % BACK], protocol=protocol,
+                           acceleration="relay") for port, protocol in more]
+    return both
+
+
+def test_the_store_follows_reloads_and_upgrades_and_outlasts_a_crash(net, daemon, store):
+    d = store.start(daemon(with_more((6871, "tcp"), (6872, "udp")), wrap=store.wrap()))
+    d.configure(with_more((6873, "tcp"), (6874, "udp")))
+    d.ctl("reload")
+    assert ports(net) == {6870, 6873, 6874}
+
+    d.configure(with_more((6874, "udp"), (6875, "tcp"), workers=3))
+    skip = len(store.listen())
+    d.pid = d.ctl("upgrade")["pid"]
+    store.wait_for("READY", skip)
+    wait_until(lambda: ports(net) == {6870, 6874, 6875}, 10, lambda: ports(net))
+    assert not any("MAINPID" in m for _, m in store.listen())
+    assert b"LB_SUPERVISOR=" in Path(f"/proc/{d.process.pid}/environ").read_bytes(), "executed anew"
+
+    os.kill(d.pid, signal.SIGKILL)
+    assert d.process.wait(10) == -signal.SIGKILL
+    d.forget()
+    assert ports(net) == {6870, 6874, 6875}
+
+    # Clients must not wait for a daemon that cannot start.
+    d.configure({"rules": 7})
+    assert d.spawn().process.wait(10) == 1
+    assert not ports(net)
+    d.kill()
+
+
+def test_a_daemon_stands_in_until_a_restart_succeeds(net, daemon, store):
+    old = store.start(daemon(with_more((6871, "tcp")), wrap=store.wrap()))
+    new = daemon({"rules": 7}, instance=old.instance, wrap=store.wrap())
+    try:
+        with Talk(net, LISTEN, BACK) as talk:
+            old.process.signal(signal.SIGRTMIN)
+            assert old.process.wait(10) == 0
+            assert new.spawn().process.wait(10) == os.EX_TEMPFAIL
+            new.forget()
+            assert [m for _, m in store.listen() if "expected a mapping" in m.get("STATUS", "")]
+            assert ports(net) == {6870, 6871}
+            talk.exchange()
+
+            # `systemctl restart` ends the pause before the next attempt.
+            skip = len(store.listen())
+            new.spawn()
+            assert "the previous daemon serves on" in store.wait_for("STATUS", skip)["STATUS"]
+            new.process.signal(signal.SIGRTMIN)
+            assert new.process.wait(10) == 0
+            new.forget()
+
+            new.configure(config())
+            store.start(new)
+            wait_until(lambda: old.count_log("stopped after .* 0 were cut"), 10, lambda: old.log)
+            assert ports(net) == {6870}
+            talk.exchange()
+            talk.finish()
+    except BaseException:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(old.pid, signal.SIGKILL)
+        raise
+    old.forget()
+    new.stop()
+
+
+def test_a_signal_to_all_processes_counts_once(net, daemon, store):
+    patient = config()
+    patient["rules"][0]["timeouts"]["drain_ms"] = 60000
+    d = store.start(daemon(patient, wrap=store.wrap()))
+    with Talk(net, LISTEN, BACK) as talk:
+        os.kill(d.pid, signal.SIGTERM)
+        store.wait_for("STOPPING")
+        d.process.signal(signal.SIGTERM)
+        store.wait_for("STOPPING", len(store.listen()))
+        assert not ports(net)
+        talk.exchange()
+        d.process.signal(signal.SIGTERM)
+        d.wait_stopped(cut=1)
+
+
+def test_the_service_fails_if_the_new_daemon_dies_at_the_commit(daemon, store):
+    d = store.start(daemon(config(), wrap=store.wrap()))
+    with takeover.Peer(d) as peer:
+        peer.hello(pid=2**22 + 1)  # above any pid_max
+        peer.freeze()
+        peer.send(takeover.TAKEN, bytes(8))
+        assert d.process.wait(10) == 3
+    wait_until(lambda: d.count_log("stopped after"), 10, lambda: d.log)
+    assert store.kept
+    d.kill()
 
 
 @pytest.mark.parametrize("held", [True, False], ids=["held", "closed"])
@@ -373,29 +500,26 @@ def test_after_a_kill_new_clients_depend_on_the_listener(net, daemon, store, hel
     """They wait while systemd holds it, and are refused otherwise. Open flows on nat go on."""
     at = (LISTEN[0], reloading.LISTEN)
     with contextlib.closing(reloading.Echo(net, 1)):
-        if held:
-            store.kept.append(("web", net.call(LB, socket.create_server, at).detach()))
-        # Unlike descriptors that the daemon has stored, those of a socket unit stay.
-        store.drop = lambda name=None: None if name else Store.drop(store)
-        d = daemon(reloading.config(reloading.one(), workers=1), wrap=store.wrap()).start()
+        d = store.start(daemon(reloading.config(reloading.one(), workers=2), wrap=store.wrap()))
         lanes.skip_without(lanes.NAT, d)
         flow = flow_on_nat(net, d)
-        d.crash()
+        os.kill(d.pid, signal.SIGKILL)
+        d.process.wait(10)
+        d.forget()
         flow.exchange()
         if held:
             with net.connect(*at, seconds=20) as waiting:
                 assert not select.select([waiting], [], [], 0.3)[0], "served without a daemon"
-                d.start()
+                store.start(d)
                 assert waiting.recv(2) == b"0\n"
         else:
+            store.drop()
             assert reloading.is_refused(net, 0)
             with net.call(LB, socket.create_server, at) as other, net.connect(*at):
                 other.settimeout(5)
                 other.accept()[0].close()
-            d.start()
+            store.start(d)
         flow.exchange()
         flow.end()
         flow_on_nat(net, d).end()
-        stop_but_for_listeners(d)
-        store.drop()
-        d.check_gone()
+        d.stop()

@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <sys/un.h>
 #include <unistd.h>
 
@@ -86,6 +87,38 @@ static void descriptors_go_with_their_message(void **state)
 	assert_int_equal(lb_notify_fds("FDSTORE=1", many, 1), -ENOTCONN);
 }
 
+static void a_supervisor_gets_sender_text_and_descriptors(void **state)
+{
+	char folder[] = "/tmp/lb-notify-XXXXXX", path[64];
+	struct lb_notification n;
+	struct stat st;
+	int fd;
+
+	snprintf(path, sizeof(path), "%s/socket", mkdtemp(folder));
+	close(lb_notify_listen(path));
+	assert_false(lb_notify_is_bound(path));
+	fd = lb_notify_listen(path);
+	assert_true(lb_notify_is_bound(path));
+	assert_int_equal(stat(path, &st), 0);
+	assert_int_equal(st.st_mode & 0077, 0);
+
+	setenv("NOTIFY_SOCKET", path, 1);
+	assert_int_equal(lb_notify_fds("FDSTORE=1", &manager, 1), 0);
+	assert_int_equal(lb_notify_fds("READY=1", NULL, 0), 0);
+	assert_int_equal(lb_notify_receive(fd, &n), 0);
+	assert_string_equal(n.text, "FDSTORE=1");
+	assert_int_equal(n.sender, getpid());
+	assert_int_equal(n.fds_count, 1);
+	assert_int_equal(close(n.fds[0]), 0);
+	assert_int_equal(lb_notify_receive(fd, &n), 0);
+	assert_string_equal(n.text, "READY=1");
+	assert_int_equal(n.fds_count, 0);
+	assert_int_equal(lb_notify_receive(fd, &n), -EAGAIN);
+	close(fd);
+	unlink(path);
+	rmdir(folder);
+}
+
 static void without_a_manager_nothing_happens(void **state)
 {
 	setenv("NOTIFY_SOCKET", "", 1);
@@ -152,6 +185,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		TEST(a_message_is_one_datagram),
 		TEST(descriptors_go_with_their_message),
+		TEST(a_supervisor_gets_sender_text_and_descriptors),
 		TEST(without_a_manager_nothing_happens),
 		TEST(a_name_that_cannot_be_is_an_error),
 		TEST(what_is_too_long_is_not_sent_in_part),

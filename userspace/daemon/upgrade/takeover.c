@@ -126,8 +126,11 @@ static int takeover_greet(struct lb_takeover *t, const char *instance, bool stan
 
 	lb_takeover_make_hello(&us, instance);
 	us.stands_in = stands_in;
-	/* Version 0.1.0 makes this process ID the main one, which systemd 257 would then kill. */
-	if (stands_in && lb_notify_main_pid())
+	/*
+	 * The other daemon makes this process ID the main one. systemd 257 would then kill a
+	 * stand-in. And a daemon that has started our supervisor waits for that process.
+	 */
+	if (lb_notify_main_pid() && (stands_in || lb_notify_main_pid() == getppid()))
 		us.pid = lb_notify_main_pid();
 	err = lb_takeover_send(t->fd, LB_TAKEOVER_HELLO, &us, sizeof(us), NULL, 0);
 	if (err)
