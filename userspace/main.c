@@ -31,6 +31,7 @@
 #include "daemon/nat_selftest.h"
 #include "daemon/restart.h"
 #include "daemon/run.h"
+#include "daemon/service_check.h"
 #include "daemon/start.h"
 #include "daemon/supervisor.h"
 #include "daemon/upgrade/takeover.h"
@@ -96,7 +97,8 @@ static void main_print_help(FILE *out)
 	      "      --share-listeners\n"
 	      "                        listen beside other daemons at the same addresses: the\n"
 	      "                        next one can start before this one is stopped\n"
-	      "      --check           check the configuration and exit: 0 valid, 1 invalid\n"
+	      "      --check           check the configuration and exit: 0 valid, 1 invalid;\n"
+	      "                        as root, warn of files that the service cannot open\n"
 	      "      --print-config    print the configuration with all defaults filled in\n"
 	      "      --selftest        test and print what this kernel can do\n"
 	      "      --unload          remove the BPF programs, filters and pins that a daemon "
@@ -489,10 +491,8 @@ static enum exit_code main_with_config(const struct options *o)
 	 */
 	main_hold_signals();
 	err = lb_config_load(&config, o->config, lb_tls_check, &notices);
-	if (!err)
+	if (!err && !(o->action == ACTION_CHECK && lb_service_check(config, &notices)))
 		lb_files_check(config, &notices);
-	if (!err && o->action == ACTION_CHECK)
-		lb_files_check_as_service(config, &notices);
 	if (o->action == ACTION_RUN)
 		main_queue_notices(&notices, o->config);
 	else

@@ -123,6 +123,8 @@ def assert_logged(host, flows):
 @both_releases
 def test_the_installed_service_is_valid_confined_and_off(host):
     host.sh(f"dpkg -i /mnt/new.deb; layer4-lb --check --config {CONFIG}")
+    assert "ProtectSystem=" in host.sh(f"""sed 's|stdout$|/var/log/lb|' {CONFIG} >/tmp/copy
+        layer4-lb --check --config /tmp/copy 2>&1""")
     assert (unit(host, "UnitFileState"), unit(host, "ActiveState")) == ("disabled", "inactive")
     assert not host.sh("systemd-analyze verify --man=no layer4-lb.{service,socket} "
                        "lb-kube.service 2>&1")
@@ -334,17 +336,21 @@ def test_clients_wait_for_a_killed_stand_in_but_not_for_a_daemon_that_cannot_sta
 
 
 @pytest.mark.parametrize("crash", [False, True])
-def test_an_old_daemon_that_keeps_tls_flows_delays_no_start_and_ends_with_a_stop(host, crash):
+def test_old_daemons_that_keep_tls_flows_delay_no_start_and_end_with_a_stop(host, crash):
     serve(host, upgrade_drain_ms="1h")
     flows = hold(host, ("tls", *IN_KERNEL))
     host.sh("dpkg -i --force-confold /mnt/new.deb" if crash else
             "/etc/needrestart/restart.d/layer4-lb.service")
+    flows += hold(host, ("tls",))
+    assert "typo: unknown key" in host.sh(f"""sed -i s/access_log/typo/ {CONFIG}
+        lbctl upgrade 2>&1 || sed -i s/typo/access_log/ {CONFIG}""")
+    host.sh("lbctl upgrade")
     if crash:
         host.sh(f"kill -KILL {unit(host, 'MainPID')}")
         host.wait("[ $(systemctl show -P NRestarts layer4-lb) = 1 ]; lbctl ready", 20)
     for flow in flows:
         flow.ask()
-    assert host.sh("pgrep -cx layer4-lb") == "2"
+    assert host.sh("pgrep -cx layer4-lb") == "3"
     host.sh("systemctl stop layer4-lb")
     assert_gone(host)
     assert_logged(host, flows)

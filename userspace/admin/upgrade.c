@@ -49,7 +49,7 @@ static void upgrade_succeed(struct lb_admin_job *job, pid_t pid)
 				    "it has been taken over, and there is no memory to say more");
 }
 
-/* <cause> may be empty. If it ends a line, it has the errors of a file, which are logged already. */
+/* <cause> may be empty. If it ends a line, it lists a file's errors, which are logged already. */
 static void upgrade_fail_with(struct lb_admin_job *job, const char *what, const char *cause)
 {
 	size_t length = strlen(cause);

@@ -195,13 +195,24 @@ static int include_on_failure(void *arg, const char *path, int err)
 	return 0;
 }
 
+static int include_add_input(const struct entry *e, const char *path, bool folder, bool listed)
+{
+	struct lb_config_inputs *inputs = e->l->inputs;
+	int r = lb_config_inputs_add(inputs, path, folder, listed);
+
+	if (!r && e->node->text[0] != '/')
+		inputs->all[inputs->count - 1].follows_main =
+			!e->input || inputs->all[e->input].follows_main;
+	return r;
+}
+
 static int include_on_folder(void *arg, const char *path, bool listed)
 {
 	const struct entry *e = arg;
 
 	if (++e->l->folders > LB_CONFIG_FILES_MAX)
 		return include_exceed(e, path, LB_CONFIG_FILES_MAX, "folders");
-	return lb_config_inputs_add(e->l->inputs, path, true, listed);
+	return include_add_input(e, path, true, listed);
 }
 
 /* Whether the text may have the key `include`, which escapes could spell too. */
@@ -260,7 +271,7 @@ static int include_on_file(void *arg, const char *path, bool listed)
 
 	if (++e->l->files > LB_CONFIG_FILES_MAX)
 		return include_exceed(e, path, LB_CONFIG_FILES_MAX, "files");
-	r = lb_config_inputs_add(e->l->inputs, path, false, listed);
+	r = include_add_input(e, path, false, listed);
 	if (!r)
 		r = include_check_new(e);
 	if (r)

@@ -24,7 +24,8 @@ struct lb_config_stamp {
 struct lb_config_input {
 	char *path;
 	bool folder;
-	bool listed; /* it was found in a folder, and no `include` names it */
+	bool listed;       /* it was found in a folder, and no `include` names it */
+	bool follows_main; /* only relative paths lead to it from the main file; not copied */
 	struct lb_config_stamp stamp;
 	char *text; /* the <size> bytes that were read; NULL: none were */
 	size_t size;

@@ -3,13 +3,8 @@
 #include "service/files.h"
 
 #include <errno.h>
-#include <fcntl.h>
-#include <grp.h>
-#include <pwd.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
-#include <sys/fsuid.h>
 #include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
@@ -28,9 +23,6 @@
 
 /* Longest time between two looks. Files may change at any time, and clocks may be set. */
 #define LOOK_S 3600
-/* As in systemd/layer4-lb.service. */
-#define SERVICE_USER   "layer4-lb"
-#define SERVICE_FOLDER "/etc/layer4-lb/"
 
 /* --- each file of a configuration ------------------------------------------------------------- */
 
@@ -85,47 +77,6 @@ void lb_files_check(const struct lb_config *config, struct lb_config_notices *no
 		return;
 	files_visit_all(config, files_check_one, notices);
 	lb_caps_resume_file_rights(suspended);
-}
-
-static void files_check_one_as_service(void *arg, const char *key, const char *path)
-{
-	if (files_try(path) == -EACCES)
-		lb_config_notices_add(arg, LB_CONFIG_WARNING, 0, 0, key,
-				      "%s: the systemd service runs as the user " SERVICE_USER
-				      ", who cannot read this file",
-				      path);
-}
-
-/* A socket that is missing may come with its server. */
-static void files_check_socket_as_service(void *arg, const char *key, const char *path)
-{
-	if (faccessat(AT_FDCWD, path, W_OK, AT_EACCESS) && errno == EACCES)
-		lb_config_notices_add(arg, LB_CONFIG_WARNING, 0, 0, key,
-				      "%s: the systemd service runs as the user " SERVICE_USER
-				      ", who cannot connect to this socket; add that user to a "
-				      "group that may write to it",
-				      path);
-}
-
-void lb_files_check_as_service(const struct lb_config *config, struct lb_config_notices *notices)
-{
-	const struct passwd *user = geteuid() ? NULL : getpwnam(SERVICE_USER);
-	LB_AUTO_FREE char *path = realpath(config->path, NULL);
-	uid_t uid;
-
-	if (!user || !path)
-		return;
-	uid = user->pw_uid;
-	(void)setfsgid(user->pw_gid);
-	(void)initgroups(SERVICE_USER, user->pw_gid);
-	/* This also suspends the capabilities that bypass permissions. */
-	(void)setfsuid(uid);
-	/* A private configuration in another folder is not meant for the service. */
-	if (!strncmp(path, SERVICE_FOLDER, strlen(SERVICE_FOLDER)) || !files_try(path)) {
-		files_visit_all(config, files_check_one_as_service, notices);
-		lb_config_each_socket(config, files_check_socket_as_service, notices);
-	}
-	(void)setfsuid(0);
 }
 
 /* --- from time to time ------------------------------------------------------------------------ */

@@ -18,12 +18,6 @@ struct lb_service;
  * permissions. The daemon drops this right after its start, so a reload would fail.
  */
 void lb_files_check(const struct lb_config *config, struct lb_config_notices *notices);
-/*
- * For `--check` as root: adds a warning for each file that the user of the systemd service cannot
- * read, and for each backend's socket that it cannot write to, if this host has that user. The
- * process keeps the user's groups, and should end afterwards.
- */
-void lb_files_check_as_service(const struct lb_config *config, struct lb_config_notices *notices);
 
 /*
  * Logs files that have come close to their end, or have expired, since the last call, and counts

@@ -3,19 +3,15 @@
 Certificate, key and revocation files as people have them: read, or refused with the cause. Files
 that expire, or that cannot be read again, are announced.
 """
-import json
 import os
-import stat
 import subprocess
-import tempfile
 import time
-from pathlib import Path
 
 import pytest
 
 from lbtest import tls
 from lbtest.certs import Authority, new_key
-from lbtest.daemon import PROGRAM, rule
+from lbtest.daemon import rule
 from lbtest.net import BACKEND_ADDR, CLIENT
 from lbtest.process import run, wait_until
 from lbtest.reloading import reload
@@ -317,57 +313,3 @@ def test_files_that_cannot_be_read_again_are_announced(net, start, daemon, echo,
     reload(d)
     assert d.metric("l4lb_unreadable_files") == 0
     d.stop()
-
-
-def warnings_of_check(folder, config):
-    """The service's user and its group 902 exist only in a mount namespace of the test."""
-    (folder / "passwd").write_text("layer4-lb:x:901:901::/:/bin/false\n")
-    (folder / "group").write_text("ssl-cert:x:902:layer4-lb\n")
-    done = run("unshare", "--mount", "sh", "-ec",
-               'for f in passwd group; do mount --bind "$0/$f" "/etc/$f"; done; "$@"',
-               folder, PROGRAM, "--check", "--config", config)
-    assert done.stdout == f"{config}: good\n"
-    return done.stderr.splitlines()
-
-
-def test_check_as_root_warns_of_sockets_that_the_service_cannot_use():
-    with tempfile.TemporaryDirectory(dir="/tmp") as name:
-        folder = Path(name)
-        folder.chmod(0o755)
-        path, config = folder / "app.sock", folder / "lb.yaml"
-        backends = ["unix:@abstract", f"unix:{path}"]
-        route = {"name": "near", "clients": ["10.0.0.0/8"], "backends": backends}
-        config.write_text(json.dumps(
-            {"rules": [rule("r", "127.0.0.1:443", backends, routes=[route])]}))
-        config.chmod(0o644)
-        assert warnings_of_check(folder, config) == [], "the server may start later"
-        os.mknod(path, stat.S_IFSOCK)
-        path.chmod(0o664)
-        lines = warnings_of_check(folder, config)
-        assert len(lines) == 2
-        for line, key in zip(lines, ("backends[1]", "routes[0].backends[1]")):
-            assert f"warning: rules[0].{key}: {path}: " in line and "cannot connect" in line
-        os.chown(path, 0, 902)
-        assert warnings_of_check(folder, config) == []
-
-
-def test_check_as_root_warns_of_files_that_the_service_cannot_read(made):
-    with tempfile.TemporaryDirectory(dir="/tmp") as name:
-        folder = Path(name)
-        folder.chmod(0o755)
-        own = written(folder, made.cert, made.key)
-        config = folder / "lb.yaml"
-        config.write_text(json.dumps(
-            {"rules": [rule("r", "127.0.0.1:443", ["127.0.0.1:80"], tls={"enabled": True, **own})]},
-            default=str))
-        for path, mode in (config, 0o644), (own["cert"], 0o644), (own["key"], 0o640):
-            os.chmod(path, mode)
-        [line] = warnings_of_check(folder, config)
-        assert line.endswith(f"warning: rules[0].tls.key: {own['key']}: the systemd service runs "
-                             "as the user layer4-lb, who cannot read this file")
-        os.chown(own["key"], 0, 902)
-        assert warnings_of_check(folder, config) == []
-        # A private configuration outside /etc/layer4-lb is not the service's.
-        os.chown(own["key"], 0, 0)
-        config.chmod(0o600)
-        assert warnings_of_check(folder, config) == []

@@ -542,6 +542,12 @@ static struct lb_access_log *log_alloc_log(const struct lb_access_log_opts *opts
 	return log;
 }
 
+bool lb_access_log_is_file(const char *path)
+{
+	return strcmp(path, LB_ACCESS_LOG_SYSLOG) != 0 && !lb_config_is_syslog_server(path) &&
+	       lb_access_log_output_is_file(path);
+}
+
 static int log_open_output(struct lb_access_log_target *t, const struct lb_access_log_opts *opts)
 {
 	int fd;

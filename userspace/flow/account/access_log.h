@@ -37,6 +37,9 @@ struct lb_access_log_opts {
 	unsigned bursts; /* so many workers, from 0 on, may write thousands of lines at once */
 };
 
+/* Whether such a <path> names a file. */
+bool lb_access_log_is_file(const char *path);
+
 /*
  * Opens the output. A named pipe must have a reader, else the result is -ENXIO. The syslog need not
  * run yet. Returns 0, or -errno with *ret untouched.
