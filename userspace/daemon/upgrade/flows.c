@@ -37,6 +37,12 @@
  * follow it. A stalled one must not keep them from the other daemon's slots for ever.
  */
 #define PATIENCE_MS 2000u
+/*
+ * A sweep visits every session, and those with TLS may stay for days. So when no flow has moved for
+ * QUIET_MS, there is only one in RARELY_MS.
+ */
+#define QUIET_MS  30000u
+#define RARELY_MS 1000u
 
 struct lb_takeover_flows {
 	struct lb_service *s;
@@ -47,6 +53,7 @@ struct lb_takeover_flows {
 	uint32_t in_vain;  /* sweeps since the last one that moved a flow, up to SWEEPS */
 	bool over;         /* the other daemon has ended, or does not answer */
 	uint64_t moved_ms; /* when the last flow was taken, or the takeover happened */
+	uint64_t swept_ms;
 	struct lb_takeover_waiters *waiters; /* NULL: none is left, or none can move */
 	struct lb_handover_sweep sweeps[];   /* one for each worker */
 };
@@ -369,10 +376,13 @@ static bool takeover_flows_move_waiters(struct lb_takeover_flows *f)
 
 bool lb_takeover_flows_step(struct lb_takeover_flows *f, unsigned int ms)
 {
-	uint64_t until = lb_clock_ms() + ms;
+	uint64_t now = lb_clock_ms(), until = now + ms;
 	size_t before = f->taken;
 	bool waiters_follow;
 
+	if (!f->waiters && now > f->moved_ms + QUIET_MS && now < f->swept_ms + RARELY_MS)
+		return false;
+	f->swept_ms = now;
 	for (uint32_t i = 0; i < f->s->workers_count && !f->over; i++)
 		takeover_flows_move_from(f, i, until);
 	waiters_follow = f->waiters && takeover_flows_move_waiters(f);
