@@ -191,12 +191,16 @@ def test_a_grafted_flow_to_a_removed_address_survives_a_kill_of_the_daemon(daemo
     # Wait until the daemon has handed the flow over to the kernel completely.
     wait_until(lambda: (d.metric("l4lb_active_connections"), d.grafted()) == (1, 1), 5,
                "the others have ended")
+    wait_until(d.admin_socket.with_suffix(".state").exists, 20, "the lost address is saved")
     d.crash()
     d.start()
     assert d.count_log(r"adopted 1 flow of an earlier run") == 1, d.log
-    # The flow counts for its rule, but for none of the current backends.
+    # The flow counts for its rule and for the name that has lost its address, as before.
     assert d.metric("l4lb_active_connections") == 1
-    assert d.metric("l4lb_backend_active_connections") == 0
+    assert d.metric("l4lb_backend_active_connections") == 1
+    assert "drains: 1 flow" in d.lbctl("remove", "r", f"a.test:{BACK}", "--wait", "0").stderr
+    d.ctl("set", f"a.test:{BACK}=ready")
+    assert not d.ctl("changes")["overrides"]
     # When its address returns, new flows must not reuse the ports of old ones.
     follow(net, server, ADDRS[:1])
     for _ in range(20):
@@ -204,8 +208,8 @@ def test_a_grafted_flow_to_a_removed_address_survives_a_kill_of_the_daemon(daemo
     old.exchange()
     old.end()
     found = wait_until(lambda: [f for f in d.flows("r") if int(f["up"]) == 40000], 5, "its line")
-    assert [(f["reason"], f["carrier"], f["backend"]) for f in found] == [
-        ("done", "graft", f"{ADDRS[0]}:{BACK}")]
+    assert [(f["reason"], f["carrier"], f["backend"], f["server"]) for f in found] == [
+        ("done", "graft", f"a.test:{BACK}", f"{ADDRS[0]}:{BACK}")]
     d.stop()
 
 

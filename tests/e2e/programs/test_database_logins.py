@@ -65,7 +65,9 @@ def judge(daemon):
         wrong = []
         for i, (user, keys, cause) in enumerate(cases):
             changes = re.findall(rf"rule r{i}: backend \S+ is (down: .*|up.*)", d.log)
-            if len(changes) != (cause is not ALIVE) or (changes and cause not in changes[0]):
+            # With a role, a backend is not up before its first check.
+            logged = "up; 1 of 1" if cause is ALIVE and "role" in keys else cause
+            if len(changes) != (logged is not ALIVE) or (changes and logged not in changes[0]):
                 wrong.append(f"{user} {keys}: wanted {cause}, got {changes}")
         assert not wrong, "\n".join(wrong)
         assert "secret" not in d.log

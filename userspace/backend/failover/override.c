@@ -58,7 +58,7 @@ static void override_undrain_lost(struct lb_backends *b, const struct lb_target 
 
 bool lb_override_undrain(struct lb_backends *b, const struct lb_target *t)
 {
-	bool drained = t->entry && t->entry->out & LB_BACKEND_DRAINS, any = false;
+	bool was_out = t->entry && t->entry->out & LB_BACKEND_OVERRIDDEN, any = false;
 
 	for (uint32_t i = 0; i < t->count; i++) {
 		struct lb_select *held;
@@ -77,7 +77,7 @@ bool lb_override_undrain(struct lb_backends *b, const struct lb_target *t)
 		lb_select_resume(held);
 	}
 	override_note(t, LB_BACKEND_DRAINS, false);
-	if (drained)
+	if (was_out)
 		override_undrain_lost(b, t);
 	return any;
 }
