@@ -40,10 +40,10 @@ static const struct lb_schema_key admin_keys[] = {
 	 .help = "Unix socket through which `lbctl` controls the daemon."},
 	{"state_file", PATH(lb_config, admin.state_file), RANGE(1, PATH_BYTES), .nothing = "off",
 	 .words = state_file_words, .def = "auto",
-	 .help = "File in which the daemon saves the changes made with `lbctl`, so that they "
-		 "survive a restart. With `auto`, it is in `/var/lib/layer4-lb` under systemd, and "
-		 "otherwise in the directory of `socket`. See "
-		 "docs/changes.md."},
+	 .help = "File in which the daemon saves the changes made with `lbctl` and which "
+		 "backends are down, so that both survive a restart. With `auto`, it is in "
+		 "`/var/lib/layer4-lb` under systemd, and otherwise in the directory of `socket`. "
+		 "See docs/changes.md."},
 	{"metrics", ADDRESS(lb_config, metrics_addr), .nothing = "off", .def = "127.0.0.1:9091",
 	 .scheme = "tcp",
 	 .help = "HTTP address for Prometheus, which reads `/metrics`, and for the health endpoint "
