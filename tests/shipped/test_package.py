@@ -306,7 +306,8 @@ FAULTS = {
                "typo: unknown key"),
     "a missing address": (f"sed -i s/0.0.0.0:804/192.0.2.9:804/ {CONFIG}",
                           f"sed -i s/192.0.2.9/0.0.0.0/ {CONFIG}", "cannot listen on 192.0.2.9"),
-    "a broken binary": (f"chmod -x {BINARY}", f"chmod +x {BINARY}", "203/EXEC"),
+    "a broken binary": (f"mv {BINARY}{{,.good}}; cp /bin/false {BINARY}", f"mv {BINARY}{{.good,}}",
+                        f"]: {BINARY} does not run"),
 }
 
 
@@ -318,8 +319,9 @@ def test_a_restart_that_fails_takes_nothing_down(host, event, faults):
         for spoil, mend, cause in map(FAULTS.get, faults):
             before = daemon(host)
             assert not host.succeeds(f"{spoil}; systemctl restart layer4-lb")
-            host.wait(f"systemctl status -n 0 layer4-lb | grep '{cause}'")
+            host.wait(f"systemctl status -n 20 layer4-lb | grep '{cause}'")
             assert daemon(host) == before
+            # The first command may join an attempt that has begun before the cure.
             host.sh(f"{mend}; systemctl start layer4-lb || systemctl start layer4-lb")
             assert daemon(host) != before
 
@@ -331,7 +333,7 @@ def test_clients_wait_for_a_killed_stand_in_but_not_for_a_daemon_that_cannot_sta
         assert not host.succeeds(f"{spoil}; systemctl restart layer4-lb")
         replace(host, f"{mend}; kill -KILL {daemon(host)}")
     assert not refused(traffic)
-    host.sh(f"{FAULTS['a broken binary'][0]}; kill -KILL {daemon(host)}")
+    host.sh(f"chmod -x {BINARY}; kill -KILL {daemon(host)}")
     host.wait('[ -z "$(ss -Hltun)" ]')
 
 

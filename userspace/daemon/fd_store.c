@@ -25,6 +25,11 @@
 #define NAME "FDNAME=layer4-lb-listener"
 /* systemd 252 compares each new descriptor with all that it has, by one kcmp(2) for each pair. */
 #define SOCKETS_MAX 2048u
+/*
+ * Beyond this, only the first worker's sockets are stored. Those of the others then reset their
+ * backlogs when the daemon dies, and the kernel gives all later clients to the stored ones.
+ */
+#define ALL_WORKERS_MAX 512u
 
 static struct {
 	bool is_open, is_behind;
@@ -48,7 +53,6 @@ static void fd_store_list_one(void *arg, const struct lb_addr *addr, int fd)
 	list->err = list->err ?: LB_ARRAY_APPEND(list->fds, list->count, fd);
 }
 
-/* When the other workers' sockets close, the kernel gives all new clients to that of the first. */
 static void fd_store_list_worker(struct lb_worker *w, uint32_t index, void *arg)
 {
 	struct lb_udp *udp = lb_worker_env(w)->udp;
@@ -58,8 +62,6 @@ static void fd_store_list_worker(struct lb_worker *w, uint32_t index, void *arg)
 		lb_worker_visit_listeners(w, fd_store_list_one, arg);
 	else if (udp)
 		lb_udp_visit_listeners(udp, fd_store_list_one, arg);
-	if (list->of_all_workers && udp)
-		lb_udp_disown_listeners(udp);
 }
 
 /* The workers run one after the other, because they share <list>. */
@@ -92,11 +94,16 @@ int lb_fd_store_clear(void)
 static void fd_store_settle(struct lb_service *s)
 {
 	const struct lb_process now = lb_service_state(s);
-	struct sockets list = {0};
+	struct sockets list = {.of_all_workers = true};
 
 	if (!store.is_open || now.role != LB_ROLE_OWNER || now.stop > LB_STOP_ANNOUNCED)
 		return;
 	fd_store_list(s, &list);
+	if (list.count > ALL_WORKERS_MAX) {
+		free(list.fds);
+		list = (struct sockets){0};
+		fd_store_list(s, &list);
+	}
 	if (store.is_behind || list.digest != store.digest) {
 		if (list.count > SOCKETS_MAX)
 			lb_warn("systemd keeps only %u of %zu listeners: after a crash, the others "
@@ -121,11 +128,18 @@ void lb_fd_store_catch_up(struct lb_service *s)
 		fd_store_settle(s);
 }
 
+static void fd_store_disown_udp(struct lb_worker *w, uint32_t index, void *arg)
+{
+	if (lb_worker_env(w)->udp)
+		lb_udp_disown_listeners(lb_worker_env(w)->udp);
+}
+
 void lb_fd_store_keep_all(struct lb_service *s)
 {
 	struct sockets list = {.of_all_workers = true};
 	int err;
 
+	lb_workers_do(s->workers, s->workers_count, fd_store_disown_udp, NULL);
 	fd_store_list(s, &list);
 	err = fd_store_send(&list);
 	free(list.fds);

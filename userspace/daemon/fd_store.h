@@ -9,11 +9,11 @@
 
 struct lb_service;
 
-/* Stores a socket for each address. From now on the store follows reloads, up to the drain. */
+/* Stores the listeners. From now on the store follows reloads, up to the drain. */
 void lb_fd_store_open(struct lb_service *s);
 /* Repeats a change that has failed because no supervisor ran. Does nothing otherwise. */
 void lb_fd_store_catch_up(struct lb_service *s);
-/* For a restart with a drain: stores the sockets of all workers. Call it before they close them. */
+/* For a restart with a drain: stores them without a limit. Call it before they are closed. */
 void lb_fd_store_keep_all(struct lb_service *s);
 /* Empties the store, and waits until systemd has closed its copies. Returns 0 or -errno. */
 int lb_fd_store_clear(void);

@@ -144,7 +144,7 @@ static void supervisor_on_daemon(struct supervisor *s, const char *text)
 
 	s->ready = s->ready || supervisor_value(text, "READY=1");
 	if (status)
-		snprintf(s->status, sizeof(s->status), "%s", status);
+		snprintf(s->status, sizeof(s->status), "%.400s", status);
 	if (successor)
 		supervisor_follow(s, (pid_t)strtol(successor, NULL, 10));
 	else if (binary)
@@ -161,7 +161,12 @@ static void supervisor_on_messages(struct supervisor *s)
 	struct lb_notification n;
 
 	while (!lb_notify_receive(s->socket, &n)) {
-		if (n.fds_count || supervisor_value(n.text, "FDSTOREREMOVE="))
+		bool removes = supervisor_value(n.text, "FDSTOREREMOVE=");
+
+		/* The pause ends, because we have copies of the listeners until the fork. */
+		if (removes && !s->daemon)
+			s->due_ms = lb_clock_ms();
+		if (n.fds_count || removes)
 			(void)lb_notify_fds(n.text, n.fds, n.fds_count);
 		else if (s->daemon && n.sender == s->daemon)
 			supervisor_on_daemon(s, n.text);

@@ -414,17 +414,19 @@ def test_the_store_follows_reloads_and_upgrades_and_outlasts_a_crash(net, daemon
     assert ports(net) == {6870, 6873, 6874}
 
     d.configure(with_more((6874, "udp"), (6875, "tcp"), workers=3))
-    skip = len(store.listen())
     d.pid = d.ctl("upgrade")["pid"]
-    store.wait_for("READY", skip)
+    wait_until(lambda: any(m.get("STATUS") == "serving, configuration 3"
+                           for _, m in store.listen()), 10, "the new daemon is ready")
     wait_until(lambda: ports(net) == {6870, 6874, 6875}, 10, lambda: ports(net))
     assert not any("MAINPID" in m for _, m in store.listen())
     assert b"LB_SUPERVISOR=" in Path(f"/proc/{d.process.pid}/environ").read_bytes(), "executed anew"
 
+    # A daemon that hangs or dumps its core has clients in the backlogs of all workers.
+    before = listeners(net)
     os.kill(d.pid, signal.SIGKILL)
     assert d.process.wait(10) == -signal.SIGKILL
     d.forget()
-    assert ports(net) == {6870, 6874, 6875}
+    assert ports(net) == {6870, 6874, 6875} and listeners(net) == before == 2
 
     # Clients must not wait for a daemon that cannot start.
     d.configure({"rules": 7})
@@ -476,7 +478,8 @@ def test_a_signal_to_all_processes_counts_once(net, daemon, store):
         os.kill(d.pid, signal.SIGTERM)
         store.wait_for("STOPPING")
         d.process.signal(signal.SIGTERM)
-        store.wait_for("STOPPING", len(store.listen()))
+        for _ in range(2):  # a second apart
+            store.wait_for("STOPPING", len(store.listen()))
         assert not ports(net)
         talk.exchange()
         d.process.signal(signal.SIGTERM)
