@@ -8,6 +8,7 @@ access_log: stdout            # one line for each connection that has ended; or 
 
 defaults:
   timeouts:
+    drain_idle_ms: never      # a drain does not take a silent connection for an idle one
     upgrade_drain_ms: 7d      # after an upgrade, the old daemon serves its TLS connections so long
 
 rules:

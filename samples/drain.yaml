@@ -1,5 +1,5 @@
 # The second backend is taken out of service: it gets no new connections. Its open connections have
-# a minute to end. Without `drain_ms` they have no deadline. This does the same in a running daemon:
+# a minute to end, even the idle ones. This does the same in a running daemon:
 #
 #   lbctl drain web 127.0.0.1:9102 --deadline 1min
 rules:

@@ -10,6 +10,7 @@ access_log: stdout
 
 defaults:
   timeouts:
+    drain_idle_ms: never      # a drain does not take a silent connection for an idle one
     upgrade_drain_ms: 7d      # after an upgrade, the old daemon serves its TLS connections so long
 
 rules:

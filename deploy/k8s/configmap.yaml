@@ -12,6 +12,7 @@ data:
       metrics: "0.0.0.0:9091"      # for Prometheus, and load balancers in front; not for others
     defaults:
       timeouts:
+        drain_idle_ms: never       # a drain does not take a silent connection for an idle one
         upgrade_drain_ms: 7d       # a replaced pod keeps its TLS connections until it has to stop
     rules:
       - name: web

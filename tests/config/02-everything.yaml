@@ -50,7 +50,7 @@ rules:
     same_host_bypass: true
     backends_probe_mtu: true
     timeouts: {connect_ms: 1000, idle_ms: 2000, half_closed_ms: 1500, handshake_ms: 3000, max_lifetime_ms: 4000, drain_ms: 5000,
-               upgrade_drain_ms: 2h, keepalive_ms: 60000, user_timeout_ms: 30000, client_closed_ms: 2500,
+               drain_idle_ms: never, upgrade_drain_ms: 2h, keepalive_ms: 60000, user_timeout_ms: 30000, client_closed_ms: 2500,
                keepalive_interval_ms: 10s, keepalive_probes: 5}
     retries: 7
     redispatch: false

@@ -230,7 +230,7 @@ def test_idle_flows_outlive_a_restart_without_any_drain(host):
     serve(host)
     host.sh(f"sed -i 's/\"drain_ms\": 3000/\"drain_ms\": 0/' {CONFIG}; lbctl reload")
     flows = hold(host, PLAIN)
-    time.sleep(6)  # a stop closes flows that have been idle for 5 s
+    time.sleep(6)  # a stop with this drain_ms closes flows that have been idle for 5 s
     replace(host, "systemctl restart layer4-lb")
     for flow in flows:
         flow.ask()

@@ -30,7 +30,7 @@ static json_t *backends_json_of_drain(const struct lb_drains *drains, const stru
 
 	if (!lb_drain_report(drains, b, &r))
 		return json_null();
-	return json_pack("{s:I,s:I,s:I,s:f,s:o,s:o,s:I,s:I,s:I,s:b,s:b}", "flows",
+	return json_pack("{s:I,s:I,s:I,s:f,s:o,s:o,s:I,s:I,s:I,s:b,s:b,s:b}", "flows",
 			 (json_int_t)r.flows, "idle", (json_int_t)r.forecast.idle,
 			 "bytes_per_second", (json_int_t)r.forecast.bytes_per_second,
 			 "ends_per_second", r.forecast.ends_per_second, "cut_in_ms",
@@ -38,8 +38,8 @@ static json_t *backends_json_of_drain(const struct lb_drains *drains, const stru
 			 backends_number_unless(lb_forecast_gone_ms(&r.forecast, r.flows),
 						LB_FORECAST_UNKNOWN),
 			 "since_ms", (json_int_t)r.since_ms, "closed_idle", (json_int_t)r.closed,
-			 "cut", (json_int_t)r.cut, "sticky", r.sticky, "done",
-			 lb_drain_is_done(rule, b));
+			 "cut", (json_int_t)r.cut, "sticky", r.sticky, "old_daemon",
+			 lb_backend_is_in_predecessor(b), "done", lb_drain_is_done(rule, b));
 }
 
 static json_t *backends_json_of(const struct lb_drains *drains, const struct lb_rule *rule,
@@ -121,15 +121,17 @@ static void backends_changed(struct change *c, const struct lb_target *t, json_t
 static void backends_drain(struct change *c, const struct lb_target *t)
 {
 	uint64_t flows = lb_target_flows(t);
+	json_t *more;
 
-	if (lb_override_drain(c->job->opts->backends, t, lb_admin_deadline_of(c->job))) {
+	if (lb_override_drain(c->job->opts->backends, t, lb_admin_terms_of(c->job))) {
 		c->failed = true;
 		return;
 	}
 	c->flows += flows;
-	backends_changed(c, t,
-			 json_pack("{s:I,s:s*}", "flows", (json_int_t)flows, "protocol",
-				   lb_config_is_udp(t->rule->config) ? "udp" : NULL));
+	more = json_pack("{s:I,s:s*}", "flows", (json_int_t)flows, "protocol",
+			 lb_config_is_udp(t->rule->config) ? "udp" : NULL);
+	lb_admin_tell_silence(c->job, t, more);
+	backends_changed(c, t, more);
 	lb_target_warn_if_last(t->rule, c->job->head);
 }
 
@@ -191,7 +193,7 @@ static void backends_change_target(void *arg, const struct lb_target *t)
  */
 static void backends_reply(struct lb_admin_job *job, const struct change *c)
 {
-	uint64_t ms = lb_admin_deadline_of(job);
+	uint64_t ms = lb_admin_terms_of(job).deadline_ms;
 	json_t *head = job->head;
 
 	json_object_update_new(head, json_pack("{s:s?,s:s}", "rule", job->request.rule, "backend",

@@ -28,13 +28,26 @@ bool lb_admin_warn(json_t *head, const char *text)
 	return true;
 }
 
-uint64_t lb_admin_deadline_of(const struct lb_admin_job *job)
+struct lb_drain_terms lb_admin_terms_of(const struct lb_admin_job *job)
 {
-	uint64_t ms = job->request.deadline_ms;
+	const struct lb_admin_request *r = &job->request;
 
-	if (ms == LB_ADMIN_NEVER)
-		return LB_DRAIN_NEVER;
-	return ms == LB_ADMIN_NO_DEADLINE ? LB_DRAIN_OPEN : ms;
+	_Static_assert(LB_ADMIN_NEVER == LB_DRAIN_NEVER, "a request's value is the drain's");
+	_Static_assert(LB_ADMIN_NO_DEADLINE == LB_DRAIN_OPEN, "a request's value is the drain's");
+	return (struct lb_drain_terms){r->deadline_ms, r->close_idle_ms, r->wait_ms};
+}
+
+void lb_admin_tell_silence(const struct lb_admin_job *job, const struct lb_target *t, json_t *row)
+{
+	struct lb_drain_report r;
+	bool closes;
+
+	if (!t->one || !lb_drain_report(lb_backends_drains(job->opts->backends), t->one, &r))
+		return;
+	closes = !lb_config_is_udp(t->rule->config) && r.silence_ms != LB_DRAIN_NEVER &&
+		 r.silence_ms != LB_DRAIN_ENDS;
+	(void)json_object_set_new(row, "close_idle_ms",
+				  closes ? json_integer((json_int_t)r.silence_ms) : json_null());
 }
 
 static void change_run_there(void *arg)

@@ -351,10 +351,9 @@ static void edit_drain(void *arg, const struct lb_target *t)
 	e->known = true;
 	(void)json_integer_set(flows, json_integer_value(flows) + (json_int_t)lb_target_flows(t));
 	if (lb_target_flows(t) &&
-	    (!lb_target_is(t, LB_BACKEND_DRAINS, true) ||
-	     job->request.deadline_ms != LB_ADMIN_NO_DEADLINE) &&
-	    lb_override_drain(job->opts->backends, t, lb_admin_deadline_of(job)))
+	    lb_override_keep_draining(job->opts->backends, t, lb_admin_terms_of(job)))
 		e->why = "the backend does not drain: out of memory";
+	lb_admin_tell_silence(job, t, job->head);
 }
 
 /* The backend is still in its rule. That is right only for the first step of `--wait`. */

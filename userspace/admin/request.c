@@ -16,14 +16,15 @@
 #include "base/cleanup.h"
 #include "config/units.h"
 
-#define WORDS_MAX        (LB_ADMIN_STATES_MAX + 8)
-#define FLOWS_BY_DEFAULT 100u
-#define OVER_MAX_MS      10000u
-#define TIMEOUT_MAX_MS   25000u
-#define BY_MAX           64u
-#define WEIGHT_MAX       256u
-#define DEADLINE_MAX_MS  (7ull * 24 * 3600 * 1000)
-#define FOR_MAX_MS       (36525ull * 24 * 3600 * 1000)
+#define WORDS_MAX         (LB_ADMIN_STATES_MAX + 8)
+#define FLOWS_BY_DEFAULT  100u
+#define OVER_MAX_MS       10000u
+#define TIMEOUT_MAX_MS    25000u
+#define CLOSE_IDLE_MIN_MS 1000u
+#define BY_MAX            64u
+#define WEIGHT_MAX        256u
+#define DEADLINE_MAX_MS   (7ull * 24 * 3600 * 1000)
+#define FOR_MAX_MS        (36525ull * 24 * 3600 * 1000)
 
 static const struct {
 	const char *word;
@@ -192,6 +193,20 @@ static int request_read_deadline_ms(struct lb_admin_request *r, const char *text
 		return 0;
 	}
 	return request_read_number(text, 0, DEADLINE_MAX_MS, &r->deadline_ms);
+}
+
+static int request_read_close_idle_ms(struct lb_admin_request *r, const char *text)
+{
+	if (!strcmp(text, "never")) {
+		r->close_idle_ms = LB_ADMIN_NEVER;
+		return 0;
+	}
+	return request_read_number(text, CLOSE_IDLE_MIN_MS, DEADLINE_MAX_MS, &r->close_idle_ms);
+}
+
+static int request_read_wait_ms(struct lb_admin_request *r, const char *text)
+{
+	return request_read_number(text, 0, DEADLINE_MAX_MS, &r->wait_ms);
 }
 
 static int request_read_checked_ms(struct lb_admin_request *r, const char *text)

@@ -81,6 +81,8 @@ struct lb_admin_request {
 	uint32_t limit;
 	uint64_t over_ms; /* measure rates over this time; 0: over the whole life of a flow */
 	uint64_t deadline_ms;
+	uint64_t close_idle_ms; /* or LB_ADMIN_NEVER; 0: not given */
+	uint64_t wait_ms;       /* so long the caller still waits for the drains; 0: it does not */
 	uint32_t weight;
 	uint64_t flow; /* id of a flow; 0: all flows that the options select */
 	enum lb_log_level level;

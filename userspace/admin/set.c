@@ -2,7 +2,8 @@
 /*
  * Answers `set`, which gives backends a state: ready, drain or disabled. It changes all of them or
  * none, and those that become ready first, so that clients always find a backend. With dry_run it
- * only says how far each backend is from its state. `lbctl --wait` asks that again and again.
+ * only says how far each backend is from its state. `lbctl --wait` asks that again and again,
+ * and tells the drains each time how long it still waits.
  */
 #include <errno.h>
 #include <stdlib.h>
@@ -33,6 +34,7 @@ struct setting {
 	struct named *named;
 	size_t named_count;
 	json_t *rows;
+	uint64_t removed_flows;
 	const char *why; /* why the request is refused; NULL: it is not */
 };
 
@@ -87,10 +89,21 @@ static bool set_has_arrived(const struct lb_target *t, enum lb_admin_state state
 		if (state == LB_ADMIN_STATE_READY && lb_backend_is_eligible(b))
 			return true;
 		if (state == LB_ADMIN_STATE_DRAIN && !(b->out & LB_BACKEND_LEFT) &&
-		    !lb_drain_is_done(t->rule, b))
+		    !lb_drain_is_done_here(t->rule, b))
 			return false;
 	}
 	return state != LB_ADMIN_STATE_READY && !lb_target_flows(t);
+}
+
+/* Whether the previous daemon holds <t> up. `lbctl --wait` asks all old daemons itself. */
+static bool set_awaits_predecessor(const struct setting *s, const struct lb_target *t)
+{
+	if (s->wanted->state == LB_ADMIN_STATE_READY || s->job->request.checked_ms)
+		return false;
+	for (uint32_t i = 0; i < t->count; i++)
+		if (lb_target_has(t, t->all[i]) && lb_backend_is_in_predecessor(t->all[i]))
+			return true;
+	return false;
 }
 
 /* Returns "condition" and "cause" of <t>, as `backends` has them. */
@@ -111,47 +124,60 @@ static void set_add_row(struct setting *s, const struct lb_target *t, bool chang
 {
 	enum lb_admin_state state = s->wanted->state;
 	bool has_left = t->one && t->one->out & LB_BACKEND_LEFT;
-	bool done = (has_left || set_holds(t, state)) && set_has_arrived(t, state);
+	bool elsewhere = set_awaits_predecessor(s, t);
+	bool done = (has_left || set_holds(t, state)) && set_has_arrived(t, state) && !elsewhere;
 	bool is_ready = !has_left && set_holds(t, LB_ADMIN_STATE_READY);
 	json_t *row = lb_target_to_json(t);
 
+	lb_admin_tell_silence(s->job, t, row);
 	if (json_object_update_new(row, json_pack("{s:s,s:b,s:b,s:b,s:I}", "wanted",
 						  lb_admin_state_word(state), "changed", changed,
 						  "done", done, "healthy", set_is_healthy(s, t),
 						  "flows", (json_int_t)lb_target_flows(t))) ||
 	    json_object_set_new(row, "ready", json_boolean(is_ready)) ||
+	    json_object_set_new(row, "old_daemon", json_boolean(elsewhere)) ||
 	    json_object_update_new(row, set_condition_of(t)) || json_array_append(s->rows, row))
 		s->why = "out of memory";
 	json_decref(row);
 }
 
+static void set_note_wait(const struct setting *s, const struct lb_target *t)
+{
+	if (s->wanted->state == LB_ADMIN_STATE_DRAIN)
+		lb_override_await(s->job->opts->backends, t, s->job->request.wait_ms);
+}
+
 static void set_report(void *arg, const struct lb_target *t)
 {
+	set_note_wait(arg, t);
 	set_add_row(arg, t, false);
 }
 
-static void set_count_flows(void *sum, const struct lb_target *t)
+static void set_count_flows(void *arg, const struct lb_target *t)
 {
-	*(uint64_t *)sum += lb_target_flows(t);
+	struct setting *s = arg;
+
+	set_note_wait(s, t);
+	s->removed_flows += lb_target_flows(t);
 }
 
 /* Adds "removed_flows": those of all that have left the rule under a name of the request. */
 static void set_count_removed(struct setting *s)
 {
 	const struct lb_admin_request *r = &s->job->request;
-	uint64_t flows = 0;
 	struct lb_target_search search = {.backends = s->job->opts->backends,
 					  .rule = r->rule,
 					  .found = set_count_flows,
-					  .arg = &flows};
+					  .arg = s};
 
 	for (uint32_t i = 0; i < r->wanted_count; i++) {
-		search.name = r->wanted[i].backend;
+		s->wanted = &r->wanted[i];
+		search.name = s->wanted->backend;
 		if (lb_targets_find_removed(&search) == -ENOMEM)
 			s->why = "out of memory";
 	}
-	if (flows &&
-	    json_object_set_new(s->job->head, "removed_flows", json_integer((json_int_t)flows)))
+	if (s->removed_flows && json_object_set_new(s->job->head, "removed_flows",
+						    json_integer((json_int_t)s->removed_flows)))
 		s->why = "out of memory";
 }
 
@@ -235,11 +261,8 @@ static void set_change(void *arg, const struct lb_target *t)
 	/* The new bit comes first, so that the backend gets no client between two states. */
 	if (state == LB_ADMIN_STATE_DISABLED)
 		(void)lb_override_disable(b, t, true);
-	/* Without a deadline in the request, a drain that is under way keeps its own. */
 	if (state == LB_ADMIN_STATE_DRAIN &&
-	    (!lb_target_is(t, LB_BACKEND_DRAINS, true) ||
-	     s->job->request.deadline_ms != LB_ADMIN_NO_DEADLINE) &&
-	    lb_override_drain(b, t, lb_admin_deadline_of(s->job))) {
+	    lb_override_keep_draining(b, t, lb_admin_terms_of(s->job))) {
 		s->why = "out of memory";
 		return;
 	}
@@ -289,12 +312,25 @@ static void set_all(struct lb_admin_job *job)
 	lb_admin_text_refuse(&job->reply, why);
 }
 
+/* Whether `lbctl --wait` asks for a backend that takes clients, while the daemon stops. */
+static bool set_is_in_vain(const struct lb_admin_job *job)
+{
+	const struct lb_admin_request *r = &job->request;
+
+	for (uint32_t i = 0; i < r->wanted_count && r->checked_ms; i++)
+		if (r->wanted[i].state == LB_ADMIN_STATE_READY)
+			return lb_service_stops(job->opts->service);
+	return false;
+}
+
 void lb_admin_answer_set(struct lb_admin_job *job)
 {
 	if (job->request.rule && !lb_service_has_rule(job->opts->service, job->request.rule))
 		lb_admin_job_refuse(job, strchr(job->request.rule, '=')
 						 ? "no such rule, or a misspelt state"
 						 : "no such rule");
+	else if (set_is_in_vain(job))
+		lb_admin_job_refuse(job, LB_ADMIN_GOES_DOWN);
 	else if (job->request.dry_run)
 		set_begin_look(job);
 	else

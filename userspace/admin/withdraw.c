@@ -21,13 +21,14 @@ json_t *lb_admin_withdraw_status(const struct lb_service *s)
 	if (!r.phase)
 		return json_pack("{s:s}", "state", "serving");
 	state = r.wait == LB_WITHDRAW_FOR_NOTHING ? "left" : r.blocked ? "blocked" : "leaving";
-	return json_pack("{s:s,s:s,s:s,s:I,s:o*,s:b,s:I,s:I,s:I,s:I}", "state", state, "waits_for",
-			 waits[r.wait], "text", r.text, "since_ms", (json_int_t)r.since_ms,
-			 "cut_in_ms",
-			 r.cut_in_ms < LB_DRAIN_OPEN ? json_integer((json_int_t)r.cut_in_ms) : NULL,
-			 "holds_sources", r.holds_sources, "flows_for_heir", (json_int_t)r.movable,
-			 "flows_awaited", (json_int_t)r.bound, "closed", (json_int_t)r.closed,
-			 "cut", (json_int_t)r.cut);
+	return json_pack(
+		"{s:s,s:s,s:s,s:I,s:o*,s:b,s:I,s:I,s:I,s:I,s:b}", "state", state, "waits_for",
+		waits[r.wait], "text", r.text, "since_ms", (json_int_t)r.since_ms, "cut_in_ms",
+		r.terms.deadline_ms < LB_DRAIN_OPEN ? json_integer((json_int_t)r.terms.deadline_ms)
+						    : NULL,
+		"holds_sources", r.holds_sources, "flows_for_heir", (json_int_t)r.movable,
+		"flows_awaited", (json_int_t)r.bound, "closed", (json_int_t)r.closed, "cut",
+		(json_int_t)r.cut, "closes_idle", r.closes_idle);
 }
 
 /* Returns the node's leave, or NULL after refusing the job. */
@@ -63,10 +64,12 @@ void lb_admin_answer_leave(struct lb_admin_job *job)
 {
 	struct lb_withdrawal *w = withdraw_of(job);
 
+	if (w && job->request.dry_run)
+		lb_withdraw_note_wait(w, job->request.wait_ms);
 	if (w)
 		withdraw_answer(job, job->request.dry_run
 					     ? NULL
-					     : lb_withdraw_begin(w, lb_admin_deadline_of(job)));
+					     : lb_withdraw_begin(w, lb_admin_terms_of(job)));
 }
 
 void lb_admin_answer_rejoin(struct lb_admin_job *job)

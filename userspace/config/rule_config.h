@@ -279,6 +279,7 @@ struct lb_timeouts_config {
 	uint64_t max_lifetime_ms; /* 0: no limit */
 	uint64_t drain_ms;
 	bool has_drain_ms; /* lb.yaml has drain_ms: it is then also the deadline of `drain: true` */
+	uint64_t drain_idle_ms;         /* 0: never */
 	uint64_t upgrade_drain_ms;      /* 0: drain_ms */
 	uint64_t keepalive_ms;          /* 0: off */
 	uint64_t keepalive_interval_ms; /* 0: see lb_config_keepalive_interval_ms() */

@@ -230,7 +230,7 @@ bool lb_run_stop(struct lb_run *r)
 {
 	uint64_t begin_ms = lb_clock_ms();
 	struct lb_ends before, after;
-	char told[256];
+	char told[384];
 	bool uncut;
 
 	lb_access_log_expect_end(r->service->access_log);

@@ -51,6 +51,13 @@ static void stop_accepting(struct lb_service *s)
 	lb_nat_service_close_path(s->nat_service);
 }
 
+/* Kernel flows without a rule have the timeouts of the first one. */
+static void stop_drain_all(struct lb_service *s)
+{
+	lb_drains_all(lb_backends_drains(s->backends), s->stop_ms,
+		      s->config->rules[0].timeouts.drain_ms);
+}
+
 void lb_stop_step(struct lb_service *s, enum lb_process_event event)
 {
 	unsigned int actions = lb_service_step(s, event);
@@ -65,7 +72,7 @@ void lb_stop_step(struct lb_service *s, enum lb_process_event event)
 	}
 	if (actions & LB_DO_DRAIN) {
 		stop_accepting(s);
-		lb_drains_all(lb_backends_drains(s->backends));
+		stop_drain_all(s);
 	}
 	if (actions & LB_DO_QUIT) {
 		lb_release_listeners(s, NULL, 0);
@@ -91,7 +98,7 @@ uint64_t lb_stop_drain_step(struct lb_service *s)
 
 	/* After a takeover, idle flows have had their chance to move by now. */
 	if (now.role == LB_ROLE_FORMER && now.stop >= LB_STOP_WITHDRAWING)
-		lb_drains_all(lb_backends_drains(s->backends));
+		stop_drain_all(s);
 	/* While another daemon may be about to take over the grafts, they cannot be cut. */
 	for (size_t r = 0; r < s->rules_count && now.role != LB_ROLE_FROZEN; r++) {
 		if (!s->rules[r].config || s->states[r].cut ||
@@ -234,9 +241,10 @@ bool lb_stop_describe_ends(const struct lb_ends *before, const struct lb_ends *a
 	if (idle)
 		(void)snprintf(closed, sizeof(closed), "%" PRIu64 " %s idle and closed, ", idle,
 			       lb_plural(idle, "was", "were"));
-	snprintf(text, size, "of %s %" PRIu64 " ended by %s, %s%" PRIu64 " %s cut%s%s",
+	snprintf(text, size, "of %s %" PRIu64 " ended by %s, %s%" PRIu64 " %s cut%s%s%s",
 		 LB_COUNTED(all, "flow"), all - sum - idle,
 		 lb_plural(all - sum - idle, "itself", "themselves"), closed, sum,
-		 lb_plural(sum, "was", "were"), by, sum ? ")" : "");
+		 lb_plural(sum, "was", "were"), by, sum ? ")" : "",
+		 idle ? "; a flow that looked idle may have been waiting for an answer" : "");
 	return !sum;
 }

@@ -21,8 +21,8 @@ struct lb_service;
  *   ANNOUNCE  lb_service_is_ready() returns false from now on, and new clients are still accepted.
  *   WITHDRAW  Begins the drain time. A node with an heir serves while lb_withdraw_holds_stop(), and
  *             lb_stop_hand_over_to_heir() or DRAIN follows. Any other node drains at once.
- *   DRAIN     Stops accepting. Flows go on, but idle ones are closed (failover/drain.h). A daemon
- *             that is started as this instance may take over.
+ *   DRAIN     Stops accepting. Flows go on, and idle ones are closed at the end (failover/drain.h).
+ *             A daemon that is started as this instance may take over.
  */
 void lb_stop_step(struct lb_service *s, enum lb_process_event event);
 /*

@@ -37,6 +37,7 @@ struct lb_flow_ref {
 	uint32_t rule_hash;         /* without <rule>: lb_hash_name() of its name */
 	struct lb_backend *backend; /* may be NULL */
 	bool opening;               /* no payload is forwarded yet */
+	bool *rested;               /* the flow's mark for failover/drain.c; NULL: it has none */
 	void *item;                 /* the store finds the flow by this pointer, or by <index> */
 	uint32_t index;
 	struct lb_flow_store *store;

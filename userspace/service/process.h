@@ -57,7 +57,7 @@ enum lb_process_action {
 	/* daemon/stop.c does these. */
 	LB_DO_VACATE = 1 << 4, /* tell a daemon that stands by to serve again */
 	LB_DO_WITHDRAW = 1 << 5,
-	LB_DO_DRAIN = 1 << 6, /* close the listeners and idle flows */
+	LB_DO_DRAIN = 1 << 6, /* close the listeners, and drain all flows */
 	LB_DO_QUIT = 1 << 7,  /* empty the backlogs, and close the listeners */
 };
 

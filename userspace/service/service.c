@@ -180,6 +180,11 @@ bool lb_service_is_draining(const struct lb_service *s)
 	return lb_service_is_former(s) || lb_service_state(s).stop >= LB_STOP_DRAINING;
 }
 
+bool lb_service_stops(const struct lb_service *s)
+{
+	return lb_service_state(s).stop;
+}
+
 bool lb_service_is_ready(const struct lb_service *s)
 {
 	/* A daemon that stands by is ready, because its successor serves the same addresses. */

@@ -40,6 +40,8 @@ uint64_t lb_service_start_ms(const struct lb_service *s);
 /* The service has come up, and neither drains nor is about to. */
 bool lb_service_is_ready(const struct lb_service *s);
 bool lb_service_is_draining(const struct lb_service *s);
+/* Whether the daemon has been told to stop. */
+bool lb_service_stops(const struct lb_service *s);
 /*
  * Tests whether every worker's event loop runs. Returns for how many ms the slowest one has not
  * answered an earlier call; 0: all have answered. So a loop that hangs is noticed from the second

@@ -31,11 +31,14 @@
 #define ENDS_MAX 8192u
 /* So long a UDP flow that is no conversation may wait for an answer. */
 #define QUESTION_NS 1000000000ull
+/* Time for the steps that follow the end of the last flow, within a --wait. */
+#define STEPS_MS (LB_WITHDRAW_STOP_COPIES_MS + LB_WITHDRAW_STOP_HANDOVER_MS)
 
 /* What a step has found. */
 struct findings {
 	struct lb_withdraw_facts facts;
 	uint64_t risks[LB_RISK_MAX_];
+	bool closes_idle;
 	char rule[64];                /* the last one that had a new client */
 	char source[LB_ADDR_STR_MAX]; /* the first one that this node holds */
 	char heir[LB_WIRE_NAME_MAX];
@@ -56,7 +59,7 @@ struct lb_withdrawal {
 	struct findings found;
 	uint64_t round; /* counts the begins, so that a step notices one in between */
 	uint64_t begun_ms;
-	uint64_t until_ms; /* the deadline by lb_clock_ms(), or LB_DRAIN_OPEN, or LB_DRAIN_NEVER */
+	struct lb_drain_plan drain; /* by lb_clock_ms() */
 	uint64_t closed, cut;
 };
 
@@ -67,11 +70,13 @@ struct pass {
 	const struct lb_service *service;
 	uint64_t now_ms;
 	uint64_t begun_ms; /* when the leave began; 0: that does not matter */
+	struct lb_drain_plan drain;
 	bool hopes, stops;
-	bool closes; /* idle flows */
+	bool closes; /* idle flows, as far as <drain> says so */
 	bool cuts;   /* all flows; a stop also cuts those of each rule whose time is over */
 	uint64_t ends_max;
 	uint64_t risks[LB_RISK_MAX_], closed, cut;
+	bool closes_idle; /* it has met a flow that a mere silence would close */
 };
 
 /* A stop gives idle flows the time that it always does. */
@@ -80,16 +85,28 @@ static uint64_t withdraw_drain_ms(const struct pass *p, const struct lb_flow_ref
 	return f->rule && (p->stops || udp) ? f->rule->config->timeouts.drain_ms : 0;
 }
 
-/* UDP has no close. A flow ends when no peer seems to need it, which is when a stop would end. */
-static bool withdraw_close_udp(const struct pass *p, const struct lb_flow_ref *f,
-			       const struct lb_flow_snapshot *flow)
+/* Returns lb_drain_plan_silence_ms() for <f>. A stop has a deadline for each rule. */
+static uint64_t withdraw_silence_ms(const struct pass *p, const struct lb_flow_ref *f)
 {
-	uint64_t needed_until_ns =
-		lb_is_conversation(f, flow)
-			? flow->last_ns + lb_drain_idle_ns(withdraw_drain_ms(p, f, true))
-			: flow->accept_ns + QUESTION_NS;
+	const struct lb_rule_config *rule = f->rule ? f->rule->config : p->service->config->rules;
+	struct lb_drain_plan plan = p->drain;
 
-	if (lb_loop_now_ns(f->store->account->loop) < needed_until_ns)
+	if (p->stops && f->rule)
+		plan.until_ms = lb_service_cut_ms(p->service, f->rule);
+	return lb_drain_plan_silence_ms(&plan, rule->timeouts.drain_idle_ms, p->now_ms);
+}
+
+/* UDP has no close. A flow ends when no peer seems to need it, and <silence_ms> allows it. */
+static bool withdraw_close_udp(const struct pass *p, const struct lb_flow_ref *f,
+			       const struct lb_flow_snapshot *flow, uint64_t silence_ms)
+{
+	uint64_t now_ns = lb_loop_now_ns(f->store->account->loop);
+	uint64_t silent_ns = now_ns - MIN(now_ns, flow->last_ns);
+
+	if (lb_is_conversation(f, flow)
+		    ? silent_ns < lb_drain_idle_ns(withdraw_drain_ms(p, f, true)) ||
+			      silent_ns / 1000000 < silence_ms
+		    : now_ns < flow->accept_ns + QUESTION_NS)
 		return false;
 	f->store->ops->cut(f, LB_REASON_DRAINED);
 	lb_count(&f->store->account->ends.idle[flow->carrier], 1);
@@ -104,14 +121,17 @@ static bool withdraw_end_flow(struct pass *p, const struct lb_flow_ref *f,
 		       (p->stops && f->rule && p->now_ms >= lb_service_cut_ms(p->service, f->rule));
 	uint64_t ends = __atomic_load_n(&p->closed, __ATOMIC_RELAXED) +
 			__atomic_load_n(&p->cut, __ATOMIC_RELAXED);
+	uint64_t silence_ms = overdue ? LB_DRAIN_ENDS : withdraw_silence_ms(p, f);
 	bool closed;
 
 	/* Without an heir, a movable flow stays until the deadline: one may return. */
 	if (ends >= p->ends_max || (movable && (p->hopes || p->stops)) ||
 	    (!overdue && (movable || !p->closes)))
 		return false;
-	closed = flow->udp ? withdraw_close_udp(p, f, flow)
-			   : lb_drain_close_if_idle(f, withdraw_drain_ms(p, f, false));
+	if (silence_ms != LB_DRAIN_NEVER && silence_ms != LB_DRAIN_ENDS)
+		__atomic_store_n(&p->closes_idle, true, __ATOMIC_RELAXED);
+	closed = flow->udp ? withdraw_close_udp(p, f, flow, silence_ms)
+			   : lb_drain_close_if_idle(f, silence_ms, withdraw_drain_ms(p, f, false));
 	if (!closed && !overdue)
 		return false;
 	if (!closed)
@@ -212,6 +232,7 @@ static void withdraw_find_flows(const struct lb_withdrawal *w, struct pass *p, s
 {
 	withdraw_visit_flows(p);
 	memcpy(f->risks, p->risks, sizeof(f->risks));
+	f->closes_idle = p->closes_idle;
 	f->risks[LB_RISK_OLD_DAEMON] = lb_service_predecessor(w->service).flows;
 	/* Still older daemons do not tell their flows, but they end with their last one. */
 	if (!f->risks[LB_RISK_OLD_DAEMON])
@@ -339,14 +360,14 @@ static void withdraw_step(struct lb_withdrawal *w, uint64_t now_ms)
 {
 	struct pass p = {.service = w->service, .now_ms = now_ms, .ends_max = ENDS_MAX};
 	struct lb_withdraw_plan plan;
-	uint64_t round, until_ms;
+	uint64_t round;
 	struct findings f;
 
 	pthread_mutex_lock(&w->lock);
 	plan = w->plan;
 	f = w->found;
 	round = w->round;
-	until_ms = w->until_ms;
+	p.drain = w->drain;
 	p.begun_ms = w->begun_ms;
 	pthread_mutex_unlock(&w->lock);
 
@@ -354,11 +375,12 @@ static void withdraw_step(struct lb_withdrawal *w, uint64_t now_ms)
 	withdraw_find_copies(w, &f);
 	f.facts.quiet_ms = MAX(w->service->config->shutdown_delay_ms, LB_WITHDRAW_QUIET_MS);
 	f.facts.tracked = withdraw_is_tracked(w, now_ms);
-	f.facts.has_deadline = until_ms < LB_DRAIN_OPEN;
-	f.facts.overdue = now_ms >= until_ms;
+	f.facts.has_deadline = p.drain.until_ms < LB_DRAIN_OPEN;
+	f.facts.overdue = now_ms >= p.drain.until_ms;
 	p.stops = plan.stops;
 	p.hopes = plan.hopes || f.facts.has_heir;
-	p.closes = plan.quiet && !f.facts.new_clients && until_ms != LB_DRAIN_NEVER;
+	p.closes = plan.quiet && !f.facts.new_clients &&
+		   (p.drain.until_ms != LB_DRAIN_NEVER || p.drain.idle_ms);
 	p.cuts = f.facts.overdue && (p.stops || p.closes);
 	withdraw_find_flows(w, &p, &f);
 
@@ -402,7 +424,7 @@ static void withdraw_start(struct lb_withdrawal *w, enum lb_withdraw_phase phase
 {
 	w->round++;
 	w->begun_ms = lb_clock_ms();
-	w->until_ms = LB_DRAIN_OPEN;
+	w->drain = (struct lb_drain_plan){.until_ms = LB_DRAIN_OPEN};
 	w->closed = w->cut = 0;
 	w->found = (struct findings){};
 	lb_withdraw_plan_begin(&w->plan, phase, w->begun_ms);
@@ -410,10 +432,14 @@ static void withdraw_start(struct lb_withdrawal *w, enum lb_withdraw_phase phase
 }
 
 /* The lock is held. */
-static void withdraw_set_deadline(struct lb_withdrawal *w, uint64_t ms)
+static void withdraw_set_terms(struct lb_withdrawal *w, struct lb_drain_terms terms)
 {
-	if (ms != LB_DRAIN_OPEN)
-		w->until_ms = ms == LB_DRAIN_NEVER ? ms : lb_clock_ms() + ms;
+	uint64_t now_ms = lb_clock_ms();
+
+	if (terms.deadline_ms == LB_DRAIN_OPEN)
+		terms.deadline_ms = lb_drain_plan_terms(&w->drain, now_ms).deadline_ms;
+	terms.idle_ms = terms.idle_ms ?: w->drain.idle_ms;
+	lb_drain_plan_set(&w->drain, &terms, now_ms);
 	/* The caller must not get the verdict from before its change. */
 	w->plan.blocked = false;
 	(void)eventfd_write(w->fd, 1);
@@ -435,9 +461,9 @@ static bool withdraw_has_successor(const struct lb_withdrawal *w)
 	return members.states[LB_MEMBER_ALIVE] > gone;
 }
 
-const char *lb_withdraw_begin(struct lb_withdrawal *w, uint64_t deadline_ms)
+const char *lb_withdraw_begin(struct lb_withdrawal *w, struct lb_drain_terms terms)
 {
-	const bool may = deadline_ms < LB_DRAIN_OPEN || withdraw_has_successor(w);
+	const bool may = terms.deadline_ms < LB_DRAIN_OPEN || withdraw_has_successor(w);
 	const char *refusal = NULL;
 
 	pthread_mutex_lock(&w->lock);
@@ -450,9 +476,19 @@ const char *lb_withdraw_begin(struct lb_withdrawal *w, uint64_t deadline_ms)
 		lb_info("leave: this node leaves, by lbctl; /readyz fails");
 	}
 	if (!refusal && !w->plan.stops)
-		withdraw_set_deadline(w, deadline_ms);
+		withdraw_set_terms(w, terms);
 	pthread_mutex_unlock(&w->lock);
 	return refusal;
+}
+
+void lb_withdraw_note_wait(struct lb_withdrawal *w, uint64_t wait_ms)
+{
+	pthread_mutex_lock(&w->lock);
+	if (wait_ms && w->plan.phase)
+		lb_drain_plan_await(&w->drain, wait_ms,
+				    STEPS_MS + lb_drain_work_ms(w->found.facts.bound),
+				    lb_clock_ms());
+	pthread_mutex_unlock(&w->lock);
 }
 
 const char *lb_withdraw_undo(struct lb_withdrawal *w)
@@ -484,7 +520,7 @@ bool lb_withdraw_begin_stop(struct lb_withdrawal *w, uint64_t until_ms)
 		w->plan.client_ms -= MIN(w->service->config->shutdown_delay_ms, w->plan.client_ms);
 	}
 	w->plan.stops = true;
-	w->until_ms = until_ms;
+	w->drain.until_ms = until_ms;
 	pthread_mutex_unlock(&w->lock);
 	w->step_ms = 0;
 	/* An heir that is missing just now gets a moment to return, if there are copies for it. */
@@ -531,7 +567,7 @@ void lb_withdraw_report(struct lb_withdrawal *w, struct lb_withdraw_report *ret)
 {
 	uint64_t now_ms;
 
-	*ret = (struct lb_withdraw_report){.cut_in_ms = LB_DRAIN_OPEN};
+	*ret = (struct lb_withdraw_report){.terms.deadline_ms = LB_DRAIN_OPEN};
 	if (!w)
 		return;
 	pthread_mutex_lock(&w->lock);
@@ -543,9 +579,8 @@ void lb_withdraw_report(struct lb_withdrawal *w, struct lb_withdraw_report *ret)
 			.blocked = w->plan.blocked,
 			.holds_sources = w->found.facts.holds_sources,
 			.since_ms = now_ms - w->begun_ms,
-			.cut_in_ms = w->until_ms >= LB_DRAIN_OPEN
-					     ? w->until_ms
-					     : w->until_ms - MIN(now_ms, w->until_ms),
+			.terms = lb_drain_plan_terms(&w->drain, now_ms),
+			.closes_idle = w->found.closes_idle,
 			.movable = w->found.facts.movable,
 			.bound = w->found.facts.bound,
 			.closed = w->closed,
@@ -568,15 +603,30 @@ static int withdraw_save(struct lb_service *s, const struct lb_parcel *p)
 	if (!w)
 		return 0;
 	lb_withdraw_report(w, &r);
-	j = json_pack("{s:b,s:i,s:I,s:I,s:b,s:I,s:I}", "tracked",
+	j = json_pack("{s:b,s:i,s:I,s:I,s:b,s:I,s:I,s:I,s:I}", "tracked",
 		      withdraw_is_tracked(w, lb_clock_ms()), "phase",
 		      w->plan.stops ? LB_WITHDRAW_NONE : (int)r.phase, "since_ms",
 		      (json_int_t)r.since_ms, "cut_in_ms",
-		      r.cut_in_ms < LB_DRAIN_OPEN ? (json_int_t)r.cut_in_ms : -1, "never",
-		      r.cut_in_ms == LB_DRAIN_NEVER, "closed", (json_int_t)r.closed, "cut",
-		      (json_int_t)r.cut);
+		      r.terms.deadline_ms < LB_DRAIN_OPEN ? (json_int_t)r.terms.deadline_ms : -1,
+		      "never", r.terms.deadline_ms == LB_DRAIN_NEVER, "closed",
+		      (json_int_t)r.closed, "cut", (json_int_t)r.cut, "idle_ms",
+		      (json_int_t)r.terms.idle_ms, "wait_ms", (json_int_t)r.terms.wait_ms);
 	(void)lb_parcel_put(p, "settled", json_boolean(lb_ready_is_settled(s)));
 	return lb_parcel_put(p, "leave", j);
+}
+
+/* -1 stands for no deadline, and for the silence LB_DRAIN_NEVER. */
+static struct lb_drain_terms withdraw_terms_of(const json_t *told)
+{
+	json_int_t ms = json_integer_value(json_object_get(told, "cut_in_ms"));
+	uint64_t none =
+		json_is_true(json_object_get(told, "never")) ? LB_DRAIN_NEVER : LB_DRAIN_OPEN;
+
+	return (struct lb_drain_terms){
+		.deadline_ms = ms >= 0 ? (uint64_t)ms : none,
+		.idle_ms = (uint64_t)json_integer_value(json_object_get(told, "idle_ms")),
+		.wait_ms = lb_parcel_number_at(told, "wait_ms"),
+	};
 }
 
 static int withdraw_restore(struct lb_service *s, const struct lb_parcel *p)
@@ -596,10 +646,7 @@ static int withdraw_restore(struct lb_service *s, const struct lb_parcel *p)
 	w->begun_ms -= MIN(lb_parcel_number_at(told, "since_ms"), w->begun_ms);
 	w->closed = lb_parcel_number_at(told, "closed");
 	w->cut = lb_parcel_number_at(told, "cut");
-	if (json_is_true(json_object_get(told, "never")))
-		withdraw_set_deadline(w, LB_DRAIN_NEVER);
-	else if (json_integer_value(json_object_get(told, "cut_in_ms")) >= 0)
-		withdraw_set_deadline(w, lb_parcel_number_at(told, "cut_in_ms"));
+	withdraw_set_terms(w, withdraw_terms_of(told));
 	pthread_mutex_unlock(&w->lock);
 	lb_info("leave: this node goes on leaving");
 	return 0;

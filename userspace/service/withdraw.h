@@ -10,6 +10,7 @@
 #ifndef LB_SERVICE_WITHDRAW_H
 #define LB_SERVICE_WITHDRAW_H
 
+#include "backend/failover/drain_plan.h"
 #include "service/withdraw_plan.h"
 
 #define LB_WITHDRAW_TEXT_MAX 320
@@ -30,7 +31,8 @@ struct lb_withdraw_report {
 	bool blocked;
 	bool holds_sources;
 	uint64_t since_ms;
-	uint64_t cut_in_ms;              /* LB_DRAIN_OPEN, LB_DRAIN_NEVER: there is no deadline */
+	struct lb_drain_terms terms;     /* from now on */
+	bool closes_idle;                /* a mere silence would close some flow now */
 	uint64_t movable, bound;         /* flows, as in struct lb_withdraw_facts */
 	uint64_t closed, cut;            /* flows so far: idle ones, and those at the deadline */
 	char text[LB_WITHDRAW_TEXT_MAX]; /* a sentence on <wait> */
@@ -40,11 +42,13 @@ void lb_withdraw_report(struct lb_withdrawal *w, struct lb_withdraw_report *ret)
 /* --- the admin thread; <w> must not be NULL --------------------------------------------------- */
 
 /*
- * Begins to leave, or changes the deadline. <deadline_ms> is as for lb_drain_begin(), but
- * LB_DRAIN_OPEN keeps an earlier one. Returns NULL, or why the node cannot leave.
+ * Begins to leave, or changes the terms that <terms> gives. Returns NULL, or why the node cannot
+ * leave.
  */
-const char *lb_withdraw_begin(struct lb_withdrawal *w, uint64_t deadline_ms);
-/* Undoes that. Returns NULL, or why it is too late. */
+const char *lb_withdraw_begin(struct lb_withdrawal *w, struct lb_drain_terms terms);
+/* Notes that a command waits for the leave: see lb_drain_plan_await(). 0: none does. */
+void lb_withdraw_note_wait(struct lb_withdrawal *w, uint64_t wait_ms);
+/* Undoes a leave. Returns NULL, or why it is too late. */
 const char *lb_withdraw_undo(struct lb_withdrawal *w);
 
 /* --- the main thread -------------------------------------------------------------------------- */

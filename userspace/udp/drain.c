@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Decides how long a stop waits for UDP. No peer says when a flow is over, so the stop waits for
- * each one as long as a peer seems to need it. Until the daemon ends, it also serves all other
- * clients: a sender of logs would not notice a refusal. Those flows must never prolong the drain.
+ * each one as long as a peer seems to need it, and for a conversation nearly all of drain_ms.
+ * Until the daemon ends, it also serves all other clients: a sender of logs would not notice a
+ * refusal. Those flows must never prolong the drain.
  */
 #include <sys/param.h>
 
@@ -13,10 +14,21 @@
 
 /* So long a question may wait for its answer. After that most clients ask again. */
 #define QUESTION_NS 1000000000ull
+/* Time to count all conversations that look idle, before the deadline cuts the others. */
+#define LAST_NS 1500000000ull
 
 static uint64_t drain_read(const __u64 *shared)
 {
 	return __atomic_load_n(shared, __ATOMIC_RELAXED);
+}
+
+bool lb_udp_converses(const struct lb_udp_entry *e)
+{
+	const struct lb_udp_flow *f = lb_udp_flow_of(e);
+	uint64_t answers = drain_read(&f->side[LB_LEG_BACKEND].datagrams);
+
+	return e->rule->config->udp.answers && lb_udp_has_conversations(e->rule) && answers &&
+	       answers + drain_read(&f->side[LB_LEG_CLIENT].datagrams) > 2;
 }
 
 bool lb_udp_is_needed(const struct lb_udp_entry *e, uint64_t since_ns)
@@ -33,7 +45,7 @@ bool lb_udp_is_needed(const struct lb_udp_entry *e, uint64_t since_ns)
 	if (!lb_udp_has_conversations(e->rule) || !answers)
 		return now_ns < MIN(drain_read(&client->last_ns), since_ns) + QUESTION_NS;
 	/* A single exchange is no conversation yet. */
-	if (answers == 1 && drain_read(&client->datagrams) == 1)
+	if (!lb_udp_converses(e))
 		pause_ns = MIN(pause_ns, QUESTION_NS);
 	return now_ns < lb_udp_last_ns(f) + pause_ns;
 }
@@ -50,13 +62,22 @@ static void drain_stop_waiting(struct lb_udp_entry *e)
 	lb_count(&e->udp->awaited_count, (uint64_t)-1);
 }
 
+/* A conversation that pauses may go on, so it counts as idle only at the end of its time. */
+static bool drain_is_spared(const struct lb_udp_entry *e)
+{
+	uint64_t end_ns = e->udp->stop_ns + e->rule->config->timeouts.drain_ms * 1000000;
+
+	return lb_udp_converses(e) && lb_loop_now_ns(e->udp->loop) + LAST_NS < end_ns;
+}
+
 static void drain_visit_flow(void *arg, const struct lb_flow_ref *f)
 {
 	struct lb_udp_entry *e = f->item;
 
+	e->rested |= !lb_udp_is_needed(e, e->udp->stop_ns);
 	if (lb_udp_stage_of(lb_udp_state(lb_udp_flow_of(e))) == LB_UDP_ANSWERED)
 		f->store->ops->cut(f, LB_REASON_DONE);
-	else if (!e->unawaited && !lb_udp_is_needed(e, e->udp->stop_ns))
+	else if (!e->unawaited && e->rested && !drain_is_spared(e))
 		drain_stop_waiting(e);
 }
 

@@ -38,7 +38,9 @@ static bool flow_socket_is_over(const struct lb_udp_flow_socket *s)
 	if (!s->entry || ms >= s->entry->rule->config->timeouts.drain_ms)
 		return true;
 	/* During a stop, drain.c has to count the flow as idle first. */
-	return s->udp->stop_ns ? s->entry->unawaited : !lb_udp_is_needed(s->entry, s->since_ns);
+	if (s->udp->stop_ns)
+		return s->entry->unawaited;
+	return !lb_udp_converses(s->entry) && !lb_udp_is_needed(s->entry, s->since_ns);
 }
 
 static void flow_socket_on_look(struct lb_timer *t)

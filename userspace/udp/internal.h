@@ -126,6 +126,7 @@ struct lb_udp_entry {
 	bool moved;          /* it rests, and its flow goes on in another entry */
 	bool has_retry;      /* it rests, and a datagram that is refused begins a new flow */
 	bool unawaited;      /* the stop does not wait for it */
+	bool rested;         /* during the stop, no peer has seemed to need it at some time */
 	bool is_parked;      /* it waits for the node that gets its source: copy/copy.h */
 	uint8_t check;       /* enum lb_udp_check */
 	uint16_t socket;     /* 1 + its index in <flow_sockets>; 0: it has none */
@@ -351,6 +352,8 @@ void lb_udp_adopt_enter(struct lb_udp_entry *e, struct lb_backend *backend);
 
 /* --- drain.c ---------------------------------------------------------------------------------- */
 
+/* Whether <e> has had more than one exchange, and may go on after any pause. */
+bool lb_udp_converses(const struct lb_udp_entry *e);
 /* Whether a peer still seems to need <e>, which has been draining since <since_ns>. */
 bool lb_udp_is_needed(const struct lb_udp_entry *e, uint64_t since_ns);
 

@@ -11,6 +11,7 @@ defaults:
   timeouts:
     connect_ms: 2s                 # after this time, the client of a silent pod gets another one
     keepalive_ms: 5min             # finds dead clients long before the idle timeout of 24 hours
+    drain_idle_ms: never           # a drain does not take a silent connection for an idle one
     upgrade_drain_ms: 7d           # a replaced pod keeps what cannot move until it has to stop
   # Kubernetes goes on listing the pods of a dead node for about a minute.
   passive_health: {failures: 3, connects_only: true, backoff: false}

@@ -6,6 +6,7 @@ backends are up or drained. A rule may have no backend at all.
 import contextlib
 import itertools
 import json
+import signal
 import time
 
 import pytest
@@ -17,6 +18,7 @@ from lbtest.net import BACKEND, CLIENT
 from lbtest.process import run, wait_until
 from lbtest.scripting import finish, read_line, stand_in, states, waiting
 from lbtest.talk import Talk
+from lbtest.versions import releases, with_version
 
 LISTEN = ("10.81.0.1", 6640)
 AT = "%s:%d" % LISTEN
@@ -115,6 +117,35 @@ def test_wait_returns_when_the_last_flow_has_ended(net, daemon, servers, path):
                 conn.close()
                 assert finish(process) == f"blue ({blue.addr}) of rule web is drained\n"
                 assert d.ctl("backends")["backends"][0]["drain"]["done"] is True
+
+
+def test_a_frozen_daemon_does_not_hold_a_wait(daemon, servers):
+    """lbctl would wait a minute for an answer, and run() gives up before."""
+    with daemon(config([servers[0].entry])) as d:
+        d.process.signal(signal.SIGSTOP)
+        try:
+            say(d, "set", "blue=drain", "--wait", "100ms", code=3)
+        finally:
+            d.process.signal(signal.SIGCONT)
+
+
+def test_no_backend_becomes_ready_in_a_daemon_that_stops(net, daemon, servers):
+    d = daemon(config([servers[0].entry], timeouts={"drain_ms": "1h"})).start()
+    with named.connect(net, LISTEN) as conn:
+        assert named.ask(conn) == "blue"
+        d.process.signal(signal.SIGTERM)
+        wait_until(lambda: "draining:" in d.log, 5, "the daemon drains")
+        assert "going down" in say(d, "set", "blue=ready", "--wait", "100ms", code=1)
+    d.wait_stopped()
+
+
+@releases("changes")
+def test_a_wait_works_with_a_daemon_that_cannot_hear_of_it(net, daemon, servers, release):
+    with with_version(daemon(config([servers[0].entry])), release) as d:
+        with named.connect(net, LISTEN) as conn:
+            assert named.ask(conn) == "blue"
+            assert "older than lbctl" in say(d, "set", "blue=drain", "--wait", "0", code=1)
+        assert "is removed" in say(d, "remove", "web", "blue", "--wait", "1min")
 
 
 def test_wait_sees_a_flow_that_moves_from_daemon_to_daemon(net, daemon, servers):

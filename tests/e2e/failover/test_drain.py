@@ -6,18 +6,20 @@ reaches backends that are no longer in the file.
 """
 import contextlib
 import socket
+import subprocess
 import time
 
 import pytest
 
 from lbtest import lane as lanes, peer
-from lbtest.daemon import rule
+from lbtest.daemon import LBCTL, rule
 from lbtest.download import BYTES, paths
 from lbtest.lane import CARRIERS, GRAFT
 from lbtest.nat import successor  # a fixture
 from lbtest.net import BACKEND, CLIENT
 from lbtest.process import PATIENCE, wait_until
 from lbtest.reloading import reload
+from lbtest.scripting import waiting
 from lbtest.settling import wait_asleep
 from lbtest.talk import Talk, assert_receives
 from lbtest.tls_rule import ca, pair  # pylint: disable=unused-import
@@ -241,6 +243,42 @@ def test_idle_flows_are_closed_first(sites):
             wait_until(lambda: s.backend()["drain"]["flows"] == 0, 3, f"{s.carrier} is drained")
         wait_until(lambda: d.count_log(ENDED % (2, 1, 1, 0)) == len(sites), 3,
                    lambda: f"the log has the summary: {d.log}")
+
+
+@pytest.mark.parametrize("words", [["set", "--wait", "10s"], ["remove", "--wait", "10s"],
+                                   ["set", "--deadline", "10s", "--wait", "5min"]], ids=" ".join)
+def test_flows_that_look_idle_live_until_just_before_a_given_time(sites, words):
+    """One flow stays silent. The other one pauses, and moves a byte shortly before the end."""
+    d = sites[0].daemon
+    with contextlib.ExitStack() as stack:
+        talks = [stack.enter_context(s.flow()) for s in sites for _ in range(2)]
+        for talk in talks:
+            answer(talk)
+        began = time.monotonic()
+        commands = [stack.enter_context(subprocess.Popen(
+            [LBCTL, "--instance", d.instance, words[0], s.carrier,
+             s.name + "=drain" * (words[0] == "set"), *words[1:]])) for s in sites]
+        wait_until(lambda: all((s.backend()["drain"] or {}).get("idle") == 2 for s in sites),
+                   IDLE + 3, lambda: f"they look idle: {d.ctl('backends')}", 0.25)
+        for talk in talks[::2]:
+            answer(talk)
+        for talk in talks:
+            assert talk.ends(talk.client, 10) == "fin" and time.monotonic() - began > 8
+        assert [command.wait() for command in commands] == [0] * len(sites)
+
+
+def test_a_drain_without_a_time_says_when_it_closes_idle_flows(net, start):
+    with start("relay", [FIRST]) as d, flow(net, d, "relay") as talk:
+        ask(talk)
+        for words in (["drain", "r", FIRST], ["set", f"{FIRST}=drain"]):
+            assert "flows that look idle for 5.0s are closed" in d.lbctl(*words).stdout
+        for option in ("--close-idle", "never"), ("--deadline", "1h"):
+            assert "look idle" not in d.lbctl("drain", "r", FIRST, *option).stdout
+        reload(d, config("relay", [FIRST], timeouts={"drain_idle_ms": "never"}))
+        assert d.ctl("drain", "r", FIRST)["rules"][0]["close_idle_ms"] is None
+        assert "idle for 1.0s" in d.lbctl("remove", "r", FIRST, "--close-idle", "1s").stdout
+        answer(talk)
+        assert talk.ends(talk.client) == "fin"
 
 
 def test_a_drain_cuts_no_download_of_a_client_that_pauses(net, daemon, pair):
@@ -495,23 +533,40 @@ def test_a_disabled_backend_keeps_its_flows(net, folder, sites):
 @pytest.mark.whole
 @pytest.mark.parametrize("event", ["upgrade", "crash"])
 def test_the_next_daemon_closes_no_idle_flow_that_lbctl_has_spared(net, daemon, successor, event):
-    """lbctl has drained one backend without a deadline, and undone the drain of another."""
-    d = daemon(config(GRAFT, [FIRST, {"addr": SECOND, "drain": True}])).start()
+    """The file drains all backends but the first. The commands with --wait are interrupted."""
+    ports = range(PORTS[0], PORTS[0] + 6)
+    names = [f"{HOST}:{port}" for port in ports]
+    entries = [names[0]] + [{"addr": name, "drain": True} for name in names[1:]]
+    d = daemon({**config(GRAFT), "rules": [
+        {"name": "r", "listen": AT, "acceleration": GRAFT, "backends": entries}]}).start()
     lanes.skip_without(GRAFT, d)
-    with flow(net, d, GRAFT) as waits:
-        d.ctl("drain", "r", FIRST, "--deadline", "never")
-        d.ctl("undrain", "r", SECOND)
-        with flow(net, d, GRAFT, PORTS[1]) as undrained:
-            answer(waits)
-            answer(undrained)
-            time.sleep(IDLE)
-            if event == "crash":
-                d.crash()
-            d = (successor(d) if event == "upgrade" else d).start()
-            wait_asleep(d.pid)
-            assert not d.flows()
-            waits.exchange(1000)
-            undrained.exchange(1000)
+    with contextlib.ExitStack() as stack:
+        talks = []
+        for port, name, words in zip(ports, names, (
+                ["--wait"], ["--wait"], ["--deadline", "never"], ["--close-idle", "never"],
+                ["--deadline", "1h"], [])):
+            d.ctl("set", f"{name}=ready")
+            talks.append(stack.enter_context(flow(net, d, GRAFT, port)))
+            if words == ["--wait"]:
+                with waiting(d, "set", f"{name}=drain"):
+                    wait_until(lambda: backend(d, name)["drain"], 5, "it drains")
+            elif words:
+                d.ctl("set", f"{name}=drain", *words)
+        for talk in talks:
+            answer(talk)
+        time.sleep(IDLE)
+        if event == "crash":
+            d.ctl("weight", FIRST, "2")  # returns when all changes are saved
+            d.crash()
+        d = (successor(d) if event == "upgrade" else d).start()
+        wait_asleep(d.pid)
+        assert not d.flows()
+        for talk in talks:
+            talk.exchange(1000)
+        assert d.lbctl("changes").stdout.count("drain, keeps idle flows") == 2
+        d.ctl("revert")
+        assert [backend(d, name)["drain"]["cut_in_ms"] for name in names[1:]] == [None] * 5
+        assert not [item for item in d.ctl("changes")["overrides"] if "own_terms" in item]
 
 
 def test_drain_and_disable_are_independent(start):

@@ -169,9 +169,9 @@ def test_flows_that_a_stop_cuts_are_reset_and_the_exit_code_says_so(net, held_fl
     d.check_gone()
 
 
-def test_a_stop_closes_idle_flows_early(net, daemon, carrier):
-    """A stop waits for a flow that moves data, and closes one that is idle for half of drain_ms."""
-    d = daemon(config(carrier, timeouts={"drain_ms": 16000 * PATIENCE})).start()
+def test_a_stop_closes_idle_flows_only_at_its_end(net, daemon, carrier):
+    """The flow looks idle after five seconds. The stop still ends well."""
+    d = daemon(config(carrier, timeouts={"drain_ms": 9000 * PATIENCE})).start()
     lanes.skip_without(carrier, d)
     with Talk(net, LISTEN, BACK) as busy, Talk(net, LISTEN, BACK) as idle:
         for talk in (busy, idle):
@@ -180,16 +180,16 @@ def test_a_stop_closes_idle_flows_early(net, daemon, carrier):
         idle.server.sendall(b"!")
         assert_receives(idle.client, b"!")
         wait_until(lambda: len(d.live_flows("--carrier", carrier)) == 2, 5, d.live_flows)
+        began = time.monotonic()
         d.process.signal(signal.SIGTERM)
-        how, end = "", time.monotonic() + 30 * PATIENCE
-        while not how and time.monotonic() < end:
-            busy.exchange(1000)
-            how = idle.ends(idle.client, 0.1 / PATIENCE)
-        assert how == "fin" and idle.ends(idle.server) == "fin", how
+        assert_closes_its_listener(net)
         busy.exchange(1000)
         busy.finish()
+        assert idle.ends(idle.client, 30) == "fin" and idle.ends(idle.server) == "fin"
+        assert time.monotonic() - began > 9 * PATIENCE - 2
         told = d.wait_stopped(10, cut=0)
-    assert told.endswith("of 2 flows 1 ended by itself, 1 was idle and closed, 0 were cut")
+    assert told.endswith("of 2 flows 1 ended by itself, 1 was idle and closed, 0 were cut; "
+                         "a flow that looked idle may have been waiting for an answer")
     assert sorted(f["reason"] for f in d.flows()) == ["done", "drained"]
     d.check_gone()
 

@@ -72,13 +72,13 @@ def test_a_stop_waits_for_a_conversation_that_pauses(udp):
 
 
 @sockets_only
-def test_a_conversation_is_idle_after_half_of_the_drain(udp):
+def test_a_silent_conversation_lives_until_just_before_the_end(udp):
     udp.serve()
-    d = udp.start(udp.rule(timeouts={"drain_ms": 4000}))
+    d = udp.start(udp.rule(timeouts={"drain_ms": 6000}))
     conversations(udp)
     begin_stop(d)
     assert "1 was idle and closed" in d.wait_stopped(cut=0)
-    assert int(d.flows()[0]["duration_ms"]) >= 2000
+    assert int(d.flows()[0]["duration_ms"]) >= 4400
 
 
 def test_a_stop_serves_new_clients_but_does_not_wait_for_them(udp):

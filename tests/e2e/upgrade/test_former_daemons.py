@@ -108,8 +108,23 @@ def test_a_wait_for_a_drain_includes_the_old_daemon(held, upgrade, timeouts):
     backend = new.ctl("backends")["backends"][0]["backend"]
     reply = new.ctl("set", f"{backend}=drain", "--deadline", "never", "--wait", "0", code=1)
     assert [(b["done"], b["flows"]) for b in reply["now"]] == [(False, 1)]
+    shown, = new.ctl("backends")["backends"]
+    assert (shown["drained"], shown["drain"]["done"], shown["flows"]) == (False, False, 0)
+    assert "previous daemon may still have" in new.lbctl("set", f"{backend}=drain").stdout
     new.ctl("set", f"{backend}=drain", "--deadline", "0", "--wait", "30s")
     wait_ended(old, cut=None)
+    wait_until(lambda: new.ctl("backends")["backends"][0]["drained"], 5, "it is drained")
+    new.stop()
+
+
+def test_the_old_daemon_closes_an_idle_connection_at_the_end_of_a_wait(held, upgrade):
+    old, _ = held(LONG)
+    new = upgrade(old)
+    drain = new.ctl("backends")["backends"][0]["backend"] + "=drain"
+    began = time.monotonic()
+    new.ctl("set", drain, "--wait", "9s")
+    assert time.monotonic() - began > 7
+    wait_ended(old)
     new.stop()
 
 
@@ -121,7 +136,7 @@ def test_a_repeated_set_keeps_the_deadline_in_the_old_daemon(held, upgrade):
     new.ctl("set", drain)
     new.ctl("set", drain, "--deadline", "0")
     wait_ended(old, cut=None)
-    assert old.count_log("drains: it has") == 2 and "but idle ones are closed" not in old.log
+    assert old.count_log("drains: it has") == 2 and "are closed" not in old.log
     new.stop()
 
 

@@ -1,7 +1,7 @@
 # Imported from original. `man lb-import` says what differs for every file.
 
 defaults:
-  timeouts: {connect_ms: 5s, idle_ms: 1h, half_closed_ms: 0}
+  timeouts: {drain_idle_ms: never, connect_ms: 5s, idle_ms: 1h, half_closed_ms: 0}
   retries: 3
   redispatch: false
 

@@ -1,7 +1,7 @@
 # Imported from original. `man lb-import` says what differs for every file.
 
 defaults:
-  timeouts: {connect_ms: 3s, idle_ms: 1min, half_closed_ms: 0}
+  timeouts: {connect_ms: 3s, idle_ms: 1min, half_closed_ms: 0, drain_idle_ms: never}
   health_check: {interval_ms: 5s, fast_interval_ms: 5s, timeout_ms: 10s, fall: 3, rise: 9999999}
   retries: 3
   redispatch: false

@@ -2,7 +2,7 @@
 # original:20: note: left out, because clients do not notice it: backend other (line 20)
 
 defaults:
-  timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0}
+  timeouts: {drain_idle_ms: never, connect_ms: 2min, idle_ms: 0, half_closed_ms: 0}
 
 rules:
   # original:8: differs: `tcp-request content accept`: clients are no longer held back for

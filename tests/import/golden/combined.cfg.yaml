@@ -3,7 +3,7 @@
 #   inner (55), defaults (60), backend resting (63)
 
 defaults:
-  timeouts: {connect_ms: 5s, idle_ms: 0, half_closed_ms: 0}
+  timeouts: {connect_ms: 5s, idle_ms: 0, half_closed_ms: 0, drain_idle_ms: never}
   retries: 3
 
 rules:

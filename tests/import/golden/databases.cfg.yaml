@@ -20,7 +20,7 @@ health_ports:
         body: "layer4-lb has its dashboard and metrics at admin.metrics.\n"
 
 defaults:
-  timeouts: {connect_ms: 4s, idle_ms: 30min, half_closed_ms: 0}
+  timeouts: {connect_ms: 4s, idle_ms: 30min, half_closed_ms: 0, drain_idle_ms: never}
   health_check: {interval_ms: 3s, fast_interval_ms: 3s, timeout_ms: 1500ms, fall: 3, rise: 2}
   retries: 1
   on_down: reset

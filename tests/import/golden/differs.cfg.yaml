@@ -9,7 +9,7 @@
 # original:31: note: `.if`: the output is for an environment in which MORE is not set
 
 defaults:
-  timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0}
+  timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0, drain_idle_ms: never}
   retries: 3
   redispatch: false
   health_check: {rise: 2}

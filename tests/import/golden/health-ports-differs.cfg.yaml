@@ -43,7 +43,7 @@ rules:
     listen: "0.0.0.0:5000"
     backends:
       - {name: a, addr: "127.0.0.1:7001"}
-    timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0}
+    timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0, drain_idle_ms: never}
     health_check: {interval_ms: 2s, fast_interval_ms: 2s, timeout_ms: 2s, fall: 3, rise: 2}
     retries: 3
     redispatch: false

@@ -54,7 +54,7 @@ health_ports:
         body: "layer4-lb has its dashboard and metrics at admin.metrics.\n"
 
 defaults:
-  timeouts: {connect_ms: 5s, idle_ms: 30s, half_closed_ms: 0}
+  timeouts: {connect_ms: 5s, idle_ms: 30s, half_closed_ms: 0, drain_idle_ms: never}
   health_check: {interval_ms: 100ms, fast_interval_ms: 100ms, timeout_ms: 100ms, fall: 1, rise: 1}
   retries: 3
   redispatch: false

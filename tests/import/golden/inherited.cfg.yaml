@@ -2,7 +2,7 @@
 # original:10: note: left out, because clients do not notice it: stick match (line 10)
 
 defaults:
-  timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0}
+  timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0, drain_idle_ms: never}
   retries: 3
   redispatch: false
   health_check:

@@ -6,7 +6,7 @@ defaults:
   health_check: {interval_ms: 1min, timeout_ms: 5s, fall: 2, rise: 1}
   retries: 0
   source: client
-  timeouts: {idle_ms: 15min, connect_ms: 1min, half_closed_ms: 2min}
+  timeouts: {idle_ms: 15min, connect_ms: 1min, half_closed_ms: 2min, drain_idle_ms: never}
   on_down: reset
 
 rules:

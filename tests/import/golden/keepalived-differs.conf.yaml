@@ -8,7 +8,7 @@
 defaults:
   health_check: {interval_ms: 1min, fast_interval_ms: 1s, timeout_ms: 5s, fall: 2, rise: 1}
   retries: 0
-  timeouts: {connect_ms: 1min, idle_ms: 15min, half_closed_ms: 2min}
+  timeouts: {connect_ms: 1min, idle_ms: 15min, half_closed_ms: 2min, drain_idle_ms: never}
 
 rules:
   # original:7: differs: `lb_kind`: DR becomes a proxy: backends must listen on their own address,

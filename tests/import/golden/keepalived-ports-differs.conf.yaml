@@ -4,7 +4,7 @@ defaults:
   balance: source_hash
   retries: 0
   source: client
-  timeouts: {idle_ms: 15min, connect_ms: 1min, half_closed_ms: 2min}
+  timeouts: {idle_ms: 15min, connect_ms: 1min, half_closed_ms: 2min, drain_idle_ms: never}
 
 rules:
   # original:2: differs: `virtual_server`: programs of this host that listen at this address, such

@@ -34,7 +34,7 @@ rules:
     on_down: reset
     on_up: reset_backups
     redispatch: false
-    timeouts: {connect_ms: 1min, idle_ms: 1h, half_closed_ms: 7s}
+    timeouts: {connect_ms: 1min, idle_ms: 1h, half_closed_ms: 7s, drain_idle_ms: never}
 
   # original:39: note: `virtual_server`: backends see the client's address, but over TCP another
   #   port. They must answer through this host, which needs no rule that marks packets

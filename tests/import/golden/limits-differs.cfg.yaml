@@ -1,7 +1,7 @@
 # Imported from original, with 8 differences. `man lb-import` says what differs for every file.
 
 defaults:
-  timeouts: {connect_ms: 2min, idle_ms: 1min}
+  timeouts: {connect_ms: 2min, idle_ms: 1min, drain_idle_ms: never}
   retries: 3
   redispatch: false
 

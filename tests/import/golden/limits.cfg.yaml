@@ -2,7 +2,7 @@
 # original:39: note: left out, because clients do not notice it: hash-type (line 39)
 
 defaults:
-  timeouts: {connect_ms: 4s, idle_ms: 1min, half_closed_ms: 0}
+  timeouts: {connect_ms: 4s, idle_ms: 1min, half_closed_ms: 0, drain_idle_ms: never}
   retries: 3
   shared_limits:
     - {name: global-web-80, max_connections: 1000}

@@ -2,7 +2,12 @@
 
 defaults:
   retries: each
-  timeouts: {idle_ms: 10min, connect_ms: 1min, half_closed_ms: 1s, client_closed_ms: 1s}
+  timeouts:
+    idle_ms: 10min
+    connect_ms: 1min
+    half_closed_ms: 1s
+    client_closed_ms: 1s
+    drain_idle_ms: never
 
 rules:
   - name: port-53

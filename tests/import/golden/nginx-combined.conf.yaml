@@ -3,7 +3,7 @@
 
 defaults:
   retries: each
-  timeouts: {connect_ms: 1min, half_closed_ms: 1s, client_closed_ms: 1s}
+  timeouts: {connect_ms: 1min, half_closed_ms: 1s, client_closed_ms: 1s, drain_idle_ms: never}
 
 rules:
   # original:2: note: `least_conn`: servers take turns instead, with the same shares

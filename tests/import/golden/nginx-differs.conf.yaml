@@ -7,7 +7,12 @@ health_ports:
   - {listen: ["0.0.0.0:7"], greeting: hello}
 
 defaults:
-  timeouts: {idle_ms: 10min, connect_ms: 1min, half_closed_ms: 1s, client_closed_ms: 1s}
+  timeouts:
+    idle_ms: 10min
+    connect_ms: 1min
+    half_closed_ms: 1s
+    client_closed_ms: 1s
+    drain_idle_ms: never
   retries: each
 
 rules:

@@ -23,4 +23,9 @@ rules:
     listen: "0.0.0.0:5000"
     backends: ["127.0.0.1:7001"]
     retries: each
-    timeouts: {connect_ms: 1min, half_closed_ms: 1s, client_closed_ms: 1s, idle_ms: 10min}
+    timeouts:
+      connect_ms: 1min
+      half_closed_ms: 1s
+      client_closed_ms: 1s
+      idle_ms: 10min
+      drain_idle_ms: never

@@ -11,7 +11,7 @@ defaults:
     backoff: false
     connects_only: true
     max_ejected_percent: 100
-  timeouts: {connect_ms: 1min, idle_ms: 10min}
+  timeouts: {connect_ms: 1min, idle_ms: 10min, drain_idle_ms: never}
 
 rules:
   - name: shared

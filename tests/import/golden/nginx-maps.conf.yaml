@@ -2,7 +2,12 @@
 # original:38: note: left out, because clients do not notice it: default_server (line 38)
 
 defaults:
-  timeouts: {connect_ms: 1min, half_closed_ms: 1s, client_closed_ms: 1s, idle_ms: 10min}
+  timeouts:
+    connect_ms: 1min
+    half_closed_ms: 1s
+    client_closed_ms: 1s
+    idle_ms: 10min
+    drain_idle_ms: never
   retries: each
 
 rules:

@@ -36,5 +36,5 @@ rules:
     listen: "0.0.0.0:10000-20000"
     backends: ["10.0.0.3"]
     retries: each
-    timeouts: {connect_ms: 1min, half_closed_ms: 1s, client_closed_ms: 1s}
+    timeouts: {connect_ms: 1min, half_closed_ms: 1s, client_closed_ms: 1s, drain_idle_ms: never}
     passive_health: {enabled: false}

@@ -10,6 +10,7 @@ defaults:
     client_closed_ms: 1s
     idle_ms: 10min
     upgrade_drain_ms: 7d
+    drain_idle_ms: never
   missing_close_notify: fin
 
 rules:

@@ -8,7 +8,7 @@ access_log: {path: "udp://192.0.2.9", facility: local1}
 defaults:
   retries: 0
   passive_health: {backoff: false, connects_only: true, max_ejected_percent: 100}
-  timeouts: {connect_ms: 3s, half_closed_ms: 1s, client_closed_ms: 1s}
+  timeouts: {connect_ms: 3s, half_closed_ms: 1s, client_closed_ms: 1s, drain_idle_ms: never}
 
 rules:
   - name: dns-udp

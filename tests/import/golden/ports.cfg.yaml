@@ -3,7 +3,7 @@
 #   move
 
 defaults:
-  timeouts: {connect_ms: 5s, idle_ms: 1min, half_closed_ms: 0}
+  timeouts: {connect_ms: 5s, idle_ms: 1min, half_closed_ms: 0, drain_idle_ms: never}
   retries: 3
   redispatch: false
 

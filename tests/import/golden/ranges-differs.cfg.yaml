@@ -1,7 +1,7 @@
 # Imported from original, with 3 differences. `man lb-import` says what differs for every file.
 
 defaults:
-  timeouts: {connect_ms: 5s, idle_ms: 1min, half_closed_ms: 0}
+  timeouts: {connect_ms: 5s, idle_ms: 1min, half_closed_ms: 0, drain_idle_ms: never}
   retries: 3
 
 rules:

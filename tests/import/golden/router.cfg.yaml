@@ -10,7 +10,7 @@ rules:
     client_connection_limit: 20
     allow_list: ["10.0.0.0/8", "2001:db8::/32"]
     deny_list: ["10.6.0.0/16"]
-    timeouts: {inspect_ms: 5s, connect_ms: 5s, idle_ms: 2h, half_closed_ms: 0}
+    timeouts: {inspect_ms: 5s, drain_idle_ms: never, connect_ms: 5s, idle_ms: 2h, half_closed_ms: 0}
     acl_reset: true
     retries: 3
     redispatch: false

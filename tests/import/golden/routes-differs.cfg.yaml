@@ -2,7 +2,7 @@
 # original:52: note: left out, because clients do not notice it: listen inner (line 52)
 
 defaults:
-  timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0}
+  timeouts: {drain_idle_ms: never, connect_ms: 2min, idle_ms: 0, half_closed_ms: 0}
   retries: 3
   redispatch: false
 

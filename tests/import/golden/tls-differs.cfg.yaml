@@ -9,6 +9,7 @@ defaults:
     idle_ms: 0
     half_closed_ms: 0
     upgrade_drain_ms: 7d
+    drain_idle_ms: never
   retries: 3
   redispatch: false
   missing_close_notify: fin

@@ -1,7 +1,12 @@
 # Imported from original. `man lb-import` says what differs for every file.
 
 defaults:
-  timeouts: {connect_ms: 5s, idle_ms: 1min, half_closed_ms: 0, upgrade_drain_ms: 7d}
+  timeouts:
+    connect_ms: 5s
+    idle_ms: 1min
+    half_closed_ms: 0
+    upgrade_drain_ms: 7d
+    drain_idle_ms: never
   retries: 3
   redispatch: false
   missing_close_notify: fin

@@ -2,7 +2,7 @@
 # original:2: note: left out, because clients do not notice it: chroot (line 2), stats socket (3)
 
 defaults:
-  timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0}
+  timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0, drain_idle_ms: never}
   retries: 3
   redispatch: false
 

@@ -9,6 +9,7 @@
 
 #include <errno.h>
 #include <stdlib.h>
+#include <sys/param.h>
 
 #include "backend/balance/select.h"
 #include "backend/failover/rebalance.h"
@@ -23,8 +24,13 @@
 #define LOOK_MS 500u
 /* Most flows that one lb_drains_end_rule() ends: the main thread waits up to 2 s for them. */
 #define ENDING_MAX 16384u
-/* A flow without a byte for this time is idle; see lb_drain_idle_ns(). */
+/* A flow without a byte for this time looks idle; see lb_drain_idle_ns(). */
 #define IDLE_NS 5000000000ull
+/*
+ * When the time is nearly over, this silence is enough for a flow that has looked idle before.
+ * Otherwise a pool that pings its connections would nearly always have one that holds the drain up.
+ */
+#define RESTED_NS 250000000ull
 
 /* The state of one backend's drain, to which lb_backend.drain points. */
 struct lb_drain {
@@ -33,8 +39,10 @@ struct lb_drain {
 	struct lb_backend *backend; /* the drain has a reference to the backend */
 	struct lb_forecast forecast;
 	uint64_t begun_ms;
-	/* atomic: the deadline by lb_clock_ms(), or LB_DRAIN_OPEN, or LB_DRAIN_NEVER */
-	uint64_t until_ms;
+	struct lb_drain_plan plan; /* by lb_clock_ms() */
+	/* atomic: plan.until_ms and lb_drain_plan_silence_ms(), for the visits */
+	uint64_t until_ms, silence_ms;
+	bool ordered; /* see lb_drain_note_ordered() */
 	bool at_once; /* atomic: the deadline was 0, so idle flows are reset too */
 	uint64_t had; /* number of flows when the drain began */
 	bool done;    /* the backend has no flow any more, and the log says so */
@@ -55,6 +63,7 @@ struct ruleless {
 	uint64_t other_ms;
 	uint64_t since_ms; /* atomic: when their time began; 0: the members above are not set */
 	uint64_t last_ms;  /* when the time of the last of <rules> is over */
+	uint64_t stop_ms;  /* atomic: the time that a stop gives them */
 	bool found;        /* atomic: the visit under way, or the last one, has met one */
 };
 
@@ -64,9 +73,9 @@ struct lb_drains {
 	struct lb_timer look;
 	/* visit that is under way, or has ended and is not yet read */
 	struct lb_flow_visit visit;
-	bool visited; /* atomic: the visit has ended */
-	bool all;     /* atomic: lb_drains_all() has been called */
-	bool started; /* lb_drains_start() has been called */
+	bool visited;     /* atomic: the visit has ended */
+	uint64_t stop_ms; /* atomic: of lb_drains_all(); 0: the daemon does not stop */
+	bool started;     /* lb_drains_start() has been called */
 	struct ruleless ruleless;
 };
 
@@ -91,43 +100,62 @@ uint64_t lb_drain_idle_ns(uint64_t drain_ms)
 	return half < IDLE_NS ? IDLE_NS : half;
 }
 
-static bool drain_is_idle(const struct lb_flow_ref *f, uint64_t idle_ns,
-			  struct lb_flow_snapshot *ret)
+/* Returns for how long <f> has been silent. 0: less than <least_ns>, or it is busy. */
+static uint64_t drain_silent_ns(const struct lb_flow_ref *f, uint64_t least_ns,
+				struct lb_flow_snapshot *ret)
 {
+	uint64_t now_ns = lb_loop_now_ns(f->store->account->loop);
+
 	lb_flow_snapshot(f, ret);
 	/* The forecast is made from the counters of the backend. */
 	f->store->ops->count_bytes(f);
-	if (f->opening || lb_loop_now_ns(f->store->account->loop) < ret->last_ns + idle_ns)
-		return false;
+	if (f->opening || now_ns < ret->last_ns + least_ns)
+		return 0;
 	lb_flow_ask(f, ret);
-	return !ret->busy;
+	return ret->busy ? 0 : now_ns - ret->last_ns;
+}
+
+/* Returns the silence after which <f> is closed. A flow looks idle after <idle_ns>. */
+static uint64_t drain_closes_after_ns(const struct lb_flow_ref *f, uint64_t silence_ms,
+				      uint64_t idle_ns)
+{
+	if (!f->store->ops->close || silence_ms == LB_DRAIN_NEVER)
+		return UINT64_MAX;
+	if (silence_ms != LB_DRAIN_ENDS)
+		return silence_ms * 1000000;
+	return f->rested && *f->rested ? RESTED_NS : idle_ns;
 }
 
 /*
- * Counts a flow that is idle, or <closes> it. Returns whether it has closed the flow. <drain> is
- * NULL if the flow ends with its rule, which gives it <drain_ms>.
+ * Counts a flow that looks idle, or closes it if <silence_ms> says so. Returns whether it has
+ * closed the flow. <drain> is NULL if the flow ends with its rule, which gives it <drain_ms>.
  *
  * A UDP flow has no close: its client would not notice, and may need the same backend after a
  * pause. If this host lacks the resources to close a flow now, the next visit tries again.
  */
 static bool drain_check(const struct lb_flow_ref *f, struct lb_drain *drain, uint64_t drain_ms,
-			bool closes)
+			uint64_t silence_ms)
 {
+	uint64_t idle_ns = lb_drain_idle_ns(drain ? 0 : drain_ms);
+	uint64_t close_ns = drain_closes_after_ns(f, silence_ms, idle_ns);
 	struct lb_flow_snapshot s;
+	uint64_t silent_ns = drain_silent_ns(f, MIN(idle_ns, close_ns), &s);
 	bool closed;
 
-	if (!drain_is_idle(f, lb_drain_idle_ns(drain ? 0 : drain_ms), &s))
+	if (silent_ns >= idle_ns && f->rested)
+		*f->rested = true;
+	if (!silent_ns)
 		return false;
-	closed = closes && f->store->ops->close && f->store->ops->close(f, LB_REASON_DRAINED);
+	closed = silent_ns >= close_ns && f->store->ops->close(f, LB_REASON_DRAINED);
 	if (drain)
 		__atomic_fetch_add(closed ? &drain->closed : &drain->idle, 1, __ATOMIC_RELAXED);
 	lb_count(&f->store->account->ends.idle[s.carrier], closed);
 	return closed;
 }
 
-bool lb_drain_close_if_idle(const struct lb_flow_ref *f, uint64_t drain_ms)
+bool lb_drain_close_if_idle(const struct lb_flow_ref *f, uint64_t silence_ms, uint64_t drain_ms)
 {
-	return drain_check(f, NULL, drain_ms, true);
+	return drain_check(f, NULL, drain_ms, silence_ms);
 }
 
 /*
@@ -138,7 +166,7 @@ static void drain_finish(const struct lb_flow_ref *f, struct lb_drain *drain, ui
 {
 	bool at_once = drain && __atomic_load_n(&drain->at_once, __ATOMIC_RELAXED);
 
-	if (!at_once && f->store->ops->close && drain_check(f, drain, drain_ms, true))
+	if (!at_once && f->store->ops->close && drain_check(f, drain, drain_ms, LB_DRAIN_ENDS))
 		return;
 	if (drain)
 		__atomic_fetch_add(&drain->cut, 1, __ATOMIC_RELAXED);
@@ -165,7 +193,10 @@ static void drain_visit(void *arg, const struct lb_flow_ref *f)
 	struct lb_drains *d = arg;
 	struct lb_drain *drain = drain_of(f->backend);
 	uint64_t drain_ms = f->rule ? f->rule->config->timeouts.drain_ms : 0;
-	bool all = __atomic_load_n(&d->all, __ATOMIC_RELAXED);
+	uint64_t stop_ms = __atomic_load_n(&d->stop_ms, __ATOMIC_ACQUIRE);
+	uint64_t stop_end_ms =
+		stop_ms +
+		(f->rule ? drain_ms : __atomic_load_n(&d->ruleless.stop_ms, __ATOMIC_RELAXED));
 
 	if (f->opening)
 		return;
@@ -173,9 +204,13 @@ static void drain_visit(void *arg, const struct lb_flow_ref *f)
 		drain_finish(f, NULL, drain_ms);
 	else if (drain && drain_until_ms(drain) <= lb_clock_ms())
 		drain_finish(f, drain, drain_ms);
-	else if (drain || all)
+	else if (stop_ms && stop_end_ms <= lb_clock_ms() + LB_DRAIN_LAST_MS)
+		(void)drain_check(f, drain, drain_ms, LB_DRAIN_ENDS);
+	else if (drain)
 		(void)drain_check(f, drain, drain_ms,
-				  all || drain_until_ms(drain) != LB_DRAIN_NEVER);
+				  __atomic_load_n(&drain->silence_ms, __ATOMIC_RELAXED));
+	else if (stop_ms)
+		(void)drain_check(f, NULL, drain_ms, LB_DRAIN_NEVER);
 }
 
 /* One call of lb_drains_end_rule(). */
@@ -265,10 +300,28 @@ static bool drain_has_sticky_clients(const struct lb_drain *drain)
 	return drain_is_stuck_to(drain->rule, drain->backend);
 }
 
-bool lb_drain_is_done(const struct lb_rule *rule, const struct lb_backend *b)
+bool lb_drain_is_done_here(const struct lb_rule *rule, const struct lb_backend *b)
 {
 	return __atomic_load_n(&b->out, __ATOMIC_RELAXED) & LB_BACKEND_DRAINS &&
 	       !lb_backend_active(b) && !drain_is_stuck_to(rule, b);
+}
+
+bool lb_drain_is_done(const struct lb_rule *rule, const struct lb_backend *b)
+{
+	return !lb_backend_is_in_predecessor(b) && lb_drain_is_done_here(rule, b);
+}
+
+static uint64_t drain_silence_ms(const struct lb_drain *drain)
+{
+	return lb_drain_plan_silence_ms(&drain->plan, drain->rule->config->timeouts.drain_idle_ms,
+					lb_clock_ms());
+}
+
+/* Tells the visits what the plan says now. */
+static void drain_publish(struct lb_drain *drain)
+{
+	__atomic_store_n(&drain->silence_ms, drain_silence_ms(drain), __ATOMIC_RELAXED);
+	__atomic_store_n(&drain->until_ms, drain->plan.until_ms, __ATOMIC_RELAXED);
 }
 
 /* Resets all flows now, not at the next visit: their clients move to another server together. */
@@ -314,7 +367,8 @@ static void drain_update(struct lb_drain *drain)
 		lb_forecast_feed(&drain->forecast, now, flows,
 				 __atomic_load_n(&drain->idle, __ATOMIC_RELAXED),
 				 drain_bytes_of(b));
-	if (drain->done || drain->over || flows || drain_has_sticky_clients(drain))
+	if (drain->done || drain->over || flows || drain_has_sticky_clients(drain) ||
+	    lb_backend_is_in_predecessor(b))
 		return;
 	drain->done = true;
 	if (drain->had)
@@ -373,6 +427,7 @@ static void drain_visit_flows(struct lb_drains *d)
 
 		if (drain_is_at_work(drain))
 			drain_move_sticky_clients(d, drain);
+		drain_publish(drain);
 		drain->in_visit = true;
 		__atomic_store_n(&drain->idle, 0, __ATOMIC_RELAXED);
 	}
@@ -423,7 +478,7 @@ static void drain_schedule(struct lb_drains *d)
 {
 	uint64_t now = lb_clock_ms(), ms = LB_DRAIN_NEVER;
 
-	if (__atomic_load_n(&d->all, __ATOMIC_RELAXED) || drain_has_ruleless(&d->ruleless, now))
+	if (__atomic_load_n(&d->stop_ms, __ATOMIC_RELAXED) || drain_has_ruleless(&d->ruleless, now))
 		ms = LOOK_MS;
 	lb_list_for_each (node, &d->drains) {
 		const struct lb_drain *drain = lb_container_of(node, struct lb_drain, node);
@@ -454,7 +509,7 @@ static int drain_add(struct lb_drains *d, const struct lb_rule *rule, struct lb_
 	drain->rule = rule;
 	drain->backend = lb_pool_hold(b);
 	drain->begun_ms = lb_clock_ms();
-	drain->until_ms = LB_DRAIN_NEVER;
+	drain->until_ms = drain->silence_ms = LB_DRAIN_NEVER;
 	lb_list_append(&d->drains, &drain->node);
 	__atomic_store_n(&b->drain, drain, __ATOMIC_RELEASE);
 	*ret = drain;
@@ -473,10 +528,16 @@ static void drain_count_flows(struct lb_drain *drain)
 
 static void drain_log_begin(const struct lb_drain *drain, uint64_t ms)
 {
-	char when[64] = "none is ever cut";
+	char when[96] = "none is ever cut";
 
-	if (ms == LB_DRAIN_OPEN)
-		(void)snprintf(when, sizeof(when), "none is ever cut, but idle ones are closed");
+	if (drain->silence_ms != LB_DRAIN_NEVER && drain->silence_ms != LB_DRAIN_ENDS)
+		(void)snprintf(when, sizeof(when),
+			       "none is ever cut, but those that look idle for %.1f s are closed",
+			       (double)drain->silence_ms / 1000);
+	else if (ms == LB_DRAIN_OPEN && !drain->plan.idle_ms &&
+		 drain->plan.wait_until_ms > lb_clock_ms())
+		(void)snprintf(when, sizeof(when),
+			       "none is ever cut, but idle ones are closed at the end of --wait");
 	if (ms < LB_DRAIN_OPEN)
 		(void)snprintf(when, sizeof(when), "what is left in %.1f s is cut",
 			       (double)ms / 1000);
@@ -485,11 +546,10 @@ static void drain_log_begin(const struct lb_drain *drain, uint64_t ms)
 }
 
 int lb_drain_begin(struct lb_drains *d, const struct lb_rule *rule, struct lb_backend *b,
-		   uint64_t ms, bool quietly)
+		   struct lb_drain_terms terms, bool quietly)
 {
 	struct lb_drain *drain = drain_of(b);
-	uint64_t now = lb_clock_ms();
-	uint64_t until = ms < LB_DRAIN_OPEN - now ? now + ms : ms;
+	uint64_t ms = terms.deadline_ms;
 	int err = drain ? 0 : drain_add(d, rule, b, &drain);
 	struct lb_select *held = NULL;
 
@@ -503,8 +563,10 @@ int lb_drain_begin(struct lb_drains *d, const struct lb_rule *rule, struct lb_ba
 	drain_count_flows(drain);
 	drain->done = !lb_backend_active(b) && !drain_has_sticky_clients(drain);
 	__atomic_store_n(&drain->at_once, !ms, __ATOMIC_RELAXED);
-	__atomic_store_n(&drain->until_ms, until, __ATOMIC_RELAXED);
-	__atomic_store_n(&b->drain_until_ms, until >= LB_DRAIN_OPEN ? 0 : until, __ATOMIC_RELAXED);
+	lb_drain_plan_set(&drain->plan, &terms, lb_clock_ms());
+	drain_publish(drain);
+	__atomic_store_n(&b->drain_until_ms, ms >= LB_DRAIN_OPEN ? 0 : drain->until_ms,
+			 __ATOMIC_RELAXED);
 	drain_move_sticky_clients(d, drain);
 	if (!quietly)
 		drain_log_begin(drain, ms);
@@ -513,6 +575,51 @@ int lb_drain_begin(struct lb_drains *d, const struct lb_rule *rule, struct lb_ba
 	lb_select_resume(held);
 	drain_visit_now(d);
 	return 0;
+}
+
+struct lb_drain_terms lb_drain_terms_of_file(const struct lb_rule *rule)
+{
+	const struct lb_timeouts_config *t = &rule->config->timeouts;
+
+	return (struct lb_drain_terms){.deadline_ms =
+					       t->has_drain_ms ? t->drain_ms : LB_DRAIN_OPEN};
+}
+
+void lb_drain_note_ordered(struct lb_backend *b, bool ordered)
+{
+	struct lb_drain *drain = drain_of(b);
+
+	if (drain)
+		drain->ordered = ordered;
+}
+
+/* Counts the flows of all drains that commands wait for. One visit may have to close them all. */
+static uint64_t drain_awaited_flows(const struct lb_drains *d, uint64_t now)
+{
+	uint64_t flows = 0;
+
+	lb_list_for_each (node, &d->drains) {
+		const struct lb_drain *drain = lb_container_of(node, struct lb_drain, node);
+
+		if (drain_is_at_work(drain) && drain->plan.wait_until_ms > now)
+			flows += lb_backend_active(drain->backend);
+	}
+	return flows;
+}
+
+void lb_drain_note_wait(struct lb_drains *d, struct lb_backend *b, uint64_t wait_ms)
+{
+	struct lb_drain *drain = drain_of(b);
+	uint64_t now = lb_clock_ms(), before;
+
+	if (!drain)
+		return;
+	before = drain->silence_ms;
+	lb_drain_plan_await(&drain->plan, wait_ms, lb_drain_work_ms(drain_awaited_flows(d, now)),
+			    now);
+	drain_publish(drain);
+	if (drain->silence_ms < before)
+		drain_visit_now(d);
 }
 
 bool lb_drain_end(struct lb_drains *d, const struct lb_rule *rule, struct lb_backend *b)
@@ -536,7 +643,7 @@ bool lb_drain_end(struct lb_drains *d, const struct lb_rule *rule, struct lb_bac
 int lb_drain_follow(struct lb_drains *d, const struct lb_rule *rule, struct lb_backend *b)
 {
 	bool drains = __atomic_load_n(&b->out, __ATOMIC_RELAXED) & LB_BACKEND_DRAINS;
-	const struct lb_timeouts_config *t = &rule->config->timeouts;
+	const struct lb_drain_terms open = {.deadline_ms = LB_DRAIN_OPEN};
 
 	if (!drains || drain_of(b))
 		return 0;
@@ -544,8 +651,7 @@ int lb_drain_follow(struct lb_drains *d, const struct lb_rule *rule, struct lb_b
 	 * The backend may have flows already: grafts of an earlier daemon, or flows from before it
 	 * left the pool and came back. Without flows the drain is not worth a line in the log.
 	 */
-	return lb_drain_begin(d, rule, b,
-			      t->has_drain_ms && b->config->drain ? t->drain_ms : LB_DRAIN_OPEN,
+	return lb_drain_begin(d, rule, b, b->config->drain ? lb_drain_terms_of_file(rule) : open,
 			      !lb_backend_active(b));
 }
 
@@ -613,9 +719,10 @@ void lb_drains_end_awaiting(struct lb_drains *d)
 	(void)lb_loop_post(d->opts.loop, drain_end_awaiting, d);
 }
 
-void lb_drains_all(struct lb_drains *d)
+void lb_drains_all(struct lb_drains *d, uint64_t stop_ms, uint64_t ruleless_ms)
 {
-	if (__atomic_exchange_n(&d->all, true, __ATOMIC_RELAXED))
+	__atomic_store_n(&d->ruleless.stop_ms, ruleless_ms, __ATOMIC_RELAXED);
+	if (__atomic_exchange_n(&d->stop_ms, stop_ms, __ATOMIC_RELEASE))
 		return;
 	/* If no message can be posted, idle flows stay until their deadline. */
 	(void)lb_loop_post(d->opts.loop, drain_visit_now, d);
@@ -666,7 +773,9 @@ bool lb_drain_report(const struct lb_drains *d, const struct lb_backend *b,
 		.forecast = drain->forecast,
 		.since_ms = now - drain->begun_ms,
 		.cut_in_ms = drain_left_ms(drain, now),
-		.closes_idle = drain_until_ms(drain) != LB_DRAIN_NEVER,
+		.terms = lb_drain_plan_terms(&drain->plan, now),
+		.silence_ms = drain_silence_ms(drain),
+		.ordered = drain->ordered,
 		.sticky = !drain->done && drain_has_sticky_clients(drain),
 		.closed = drain_closed_of(drain),
 		.cut = drain_cut_of(drain),

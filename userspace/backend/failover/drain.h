@@ -1,14 +1,16 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Draining: a backend gets new flows only from its sticky clients, and its old ones live on. If
- * there is a deadline, flows that are busy then are reset. Flows that have been idle for some
- * seconds are closed properly. Idle means that both sides have received all data, could take more,
- * and the backend has sent last. `drain: true` in lb.yaml and `lbctl drain` are the same state. All
- * functions belong to the thread that watches the backends, if nothing else is said.
+ * there is a deadline, flows that are busy then are reset. Flows that look idle are closed
+ * properly, and drain_plan.h says when. A flow looks idle if it has been silent for some seconds,
+ * both sides have received all data and could take more, and the backend has sent last.
+ * `drain: true` in lb.yaml and `lbctl drain` are the same state. All functions belong to the thread
+ * that watches the backends, if nothing else is said.
  */
 #ifndef LB_FAILOVER_DRAIN_H
 #define LB_FAILOVER_DRAIN_H
 
+#include "backend/failover/drain_plan.h"
 #include "backend/failover/forecast.h"
 #include "backend/failover/resets.h"
 #include "flow/visit.h"
@@ -23,11 +25,6 @@ struct lb_drains_opts {
 	struct lb_resets *resets;
 	const struct lb_flow_stores *stores;
 };
-
-/* There is no deadline, and idle flows are left alone. */
-#define LB_DRAIN_NEVER UINT64_MAX
-/* There is no deadline, but idle flows are closed. */
-#define LB_DRAIN_OPEN (UINT64_MAX - 1)
 
 /* 0 or -errno. Any thread. */
 int lb_drains_new(struct lb_drains **ret, const struct lb_drains_opts *opts);
@@ -45,12 +42,17 @@ void lb_drains_stop(struct lb_drains *d);
 void lb_drains_free(struct lb_drains **d);
 
 /*
- * Starts the drain of <b> of <rule>, or changes its deadline. <ms>: time until the flows that are
- * left are reset, or LB_DRAIN_OPEN, or LB_DRAIN_NEVER. Writes one line to the log, unless
+ * Starts the drain of <b> of <rule>, or changes its terms. Writes one line to the log, unless
  * <quietly>. Returns 0, or -ENOMEM with nothing changed.
  */
 int lb_drain_begin(struct lb_drains *d, const struct lb_rule *rule, struct lb_backend *b,
-		   uint64_t ms, bool quietly);
+		   struct lb_drain_terms terms, bool quietly);
+/* Returns the terms of a drain that `drain: true` begins. */
+struct lb_drain_terms lb_drain_terms_of_file(const struct lb_rule *rule);
+/* Notes whether the terms of the drain of <b> are those of a command, which have to be saved. */
+void lb_drain_note_ordered(struct lb_backend *b, bool ordered);
+/* Notes that a command waits for the drain of <b>, if there is one: see lb_drain_plan_await(). */
+void lb_drain_note_wait(struct lb_drains *d, struct lb_backend *b, uint64_t wait_ms);
 /*
  * Ends the drain of <b>, which takes flows again unless it is also down, ejected or disabled.
  * Returns false when <b> did not drain.
@@ -71,8 +73,11 @@ void lb_drain_await(struct lb_backend *b);
 void lb_drains_end_awaiting(struct lb_drains *d);
 /* Resumes drains that were done, because flows of an earlier daemon have come. Any thread. */
 void lb_drains_resume(struct lb_drains *d);
-/* Closes idle flows of all backends from now on, because the daemon ends. Any thread. */
-void lb_drains_all(struct lb_drains *d);
+/*
+ * Drains all backends for a stop, whose timeouts.drain_ms runs from <stop_ms> on, by lb_clock_ms().
+ * Flows without a rule have <ruleless_ms>. Any thread.
+ */
+void lb_drains_all(struct lb_drains *d, uint64_t stop_ms, uint64_t ruleless_ms);
 
 /*
  * Ends the flows of <rule>, whose timeouts.drain_ms is over: closes the idle ones, and resets the
@@ -82,12 +87,15 @@ void lb_drains_all(struct lb_drains *d);
 bool lb_drains_end_rule(struct lb_drains *d, const struct lb_rule *rule);
 
 /*
- * Returns after which time without a byte a flow is idle: five seconds, or half of <drain_ms> if
+ * Returns after which time without a byte a flow looks idle: five seconds, or half of <drain_ms> if
  * that is more. Only a stop gives the rule's timeouts.drain_ms. Any thread.
  */
 uint64_t lb_drain_idle_ns(uint64_t drain_ms);
-/* Closes the visited TCP flow <f> if it has been idle that long. True: it has. Its worker. */
-bool lb_drain_close_if_idle(const struct lb_flow_ref *f, uint64_t drain_ms);
+/*
+ * Closes the visited TCP flow <f> if <silence_ms> of lb_drain_plan_silence_ms() says so. <drain_ms>
+ * is as above. True: it has. Its worker.
+ */
+bool lb_drain_close_if_idle(const struct lb_flow_ref *f, uint64_t silence_ms, uint64_t drain_ms);
 
 /* A rule that the previous daemon had, and this one lacks. */
 struct lb_former_rule {
@@ -104,19 +112,23 @@ void lb_drains_end_ruleless(struct lb_drains *d, struct lb_former_rule *rules, s
 			    uint64_t other_ms);
 
 /*
- * Whether <b> of <rule> drains, has no flow left, and cannot get one from a sticky client. Any
- * thread that may read <rule>.
+ * Whether <b> of <rule> drains, has no flow left in this daemon, and cannot get one from a sticky
+ * client. Any thread that may read <rule>.
  */
+bool lb_drain_is_done_here(const struct lb_rule *rule, const struct lb_backend *b);
+/* The same, and the previous daemon has no flow to <b> either. */
 bool lb_drain_is_done(const struct lb_rule *rule, const struct lb_backend *b);
 
 struct lb_drain_report {
 	uint64_t flows;
 	struct lb_forecast forecast;
-	uint64_t since_ms;    /* time since the drain began */
-	uint64_t cut_in_ms;   /* time until flows are cut; LB_DRAIN_NEVER: never; 0: now */
-	bool closes_idle;     /* idle flows are closed */
-	bool sticky;          /* sticky clients may still bring new flows */
-	uint64_t closed, cut; /* flows so far: idle ones closed, those cut at the deadline */
+	uint64_t since_ms;           /* time since the drain began */
+	uint64_t cut_in_ms;          /* time until flows are cut; LB_DRAIN_NEVER: never; 0: now */
+	struct lb_drain_terms terms; /* from now on */
+	uint64_t silence_ms;         /* of lb_drain_plan_silence_ms() */
+	bool ordered;                /* see lb_drain_note_ordered() */
+	bool sticky;                 /* sticky clients may still bring new flows */
+	uint64_t closed, cut;        /* flows so far: idle ones closed, those cut at the deadline */
 };
 /* Describes the drain of <b> in *ret. Returns false when <b> does not drain. */
 bool lb_drain_report(const struct lb_drains *d, const struct lb_backend *b,

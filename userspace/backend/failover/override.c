@@ -30,16 +30,79 @@ bool lb_target_is(const struct lb_target *t, uint8_t bit, bool on)
 	return t->one || !!(t->entry->out & bit) == on;
 }
 
-int lb_override_drain(struct lb_backends *b, const struct lb_target *t, uint64_t ms)
+static bool override_has_terms(const struct lb_drain_terms *terms)
+{
+	return terms->deadline_ms != LB_DRAIN_OPEN || terms->idle_ms;
+}
+
+/*
+ * Whether <terms> hold beside `drain: true` in the file. If the file drains <b> only later, it wins
+ * over a deadline. Terms without a deadline may lift that of the file from a drain that <runs>.
+ */
+static bool override_outlasts_file(const struct lb_rule *rule, const struct lb_backend *b,
+				   const struct lb_drain_terms *terms, bool runs)
+{
+	if (lb_drain_terms_rule_idle(terms))
+		return true;
+	return b->config->drain &&
+	       (terms->deadline_ms != LB_DRAIN_OPEN ||
+		(runs && lb_drain_terms_of_file(rule).deadline_ms != LB_DRAIN_OPEN));
+}
+
+static int override_drain_one(struct lb_drains *d, const struct lb_rule *rule, struct lb_backend *b,
+			      struct lb_drain_terms terms, bool keeps)
+{
+	struct lb_drain_report was;
+	bool runs = lb_drain_report(d, b, &was);
+	int err;
+
+	if (runs && keeps && !override_has_terms(&terms)) {
+		lb_drain_note_wait(d, b, terms.wait_ms);
+		return 0;
+	}
+	/* A deadline that has passed still lets idle flows close. */
+	if (runs && keeps && terms.deadline_ms == LB_DRAIN_OPEN)
+		terms.deadline_ms = was.terms.deadline_ms ?: 1;
+	if (runs && keeps && !terms.idle_ms)
+		terms.idle_ms = was.terms.idle_ms;
+	err = lb_drain_begin(d, rule, b, terms, false);
+	lb_drain_note_ordered(b, override_outlasts_file(rule, b, &terms, runs));
+	return err;
+}
+
+static int override_drain(struct lb_backends *b, const struct lb_target *t,
+			  struct lb_drain_terms terms, bool keeps)
 {
 	int err = 0;
 
 	for (uint32_t i = 0; i < t->count && !err; i++)
 		if (lb_target_has(t, t->all[i]))
-			err = lb_drain_begin(lb_backends_drains(b), t->rule, t->all[i], ms, false);
+			err = override_drain_one(lb_backends_drains(b), t->rule, t->all[i], terms,
+						 keeps);
 	if (!err)
 		override_note(t, LB_BACKEND_DRAINS, true);
 	return err;
+}
+
+int lb_override_drain(struct lb_backends *b, const struct lb_target *t, struct lb_drain_terms terms)
+{
+	return override_drain(b, t, terms, false);
+}
+
+int lb_override_keep_draining(struct lb_backends *b, const struct lb_target *t,
+			      struct lb_drain_terms terms)
+{
+	if (override_has_terms(&terms) || !lb_target_is(t, LB_BACKEND_DRAINS, true))
+		return override_drain(b, t, terms, true);
+	lb_override_await(b, t, terms.wait_ms);
+	return 0;
+}
+
+void lb_override_await(struct lb_backends *b, const struct lb_target *t, uint64_t wait_ms)
+{
+	for (uint32_t i = 0; i < t->count && wait_ms; i++)
+		if (lb_target_has(t, t->all[i]))
+			lb_drain_note_wait(lb_backends_drains(b), t->all[i], wait_ms);
 }
 
 /* `remove --wait` also drains the addresses that the host name of <t> has lost. */

@@ -10,6 +10,7 @@
 #include <jansson.h>
 
 #include "backend/failover/backends.h"
+#include "backend/failover/drain_plan.h"
 
 /* What an override applies to. */
 struct lb_target {
@@ -29,8 +30,14 @@ static inline bool lb_target_has(const struct lb_target *t, const struct lb_back
 /* Whether all backends of <t> have <bit> of enum lb_backend_out, if <on>, or else none has it. */
 bool lb_target_is(const struct lb_target *t, uint8_t bit, bool on);
 
-/* Starts a drain, or changes its deadline <ms>: see lb_drain_begin(). Returns 0 or -ENOMEM. */
-int lb_override_drain(struct lb_backends *b, const struct lb_target *t, uint64_t ms);
+/* Starts a drain, or replaces its terms. Returns 0 or -ENOMEM. */
+int lb_override_drain(struct lb_backends *b, const struct lb_target *t,
+		      struct lb_drain_terms terms);
+/* The same, but a drain that is under way keeps each term that <terms> does not give. */
+int lb_override_keep_draining(struct lb_backends *b, const struct lb_target *t,
+			      struct lb_drain_terms terms);
+/* Notes that a command waits for the drains of <t>, for <wait_ms> from now on. */
+void lb_override_await(struct lb_backends *b, const struct lb_target *t, uint64_t wait_ms);
 /* These two return whether a backend has changed. */
 bool lb_override_undrain(struct lb_backends *b, const struct lb_target *t);
 bool lb_override_disable(struct lb_backends *b, const struct lb_target *t, bool on);

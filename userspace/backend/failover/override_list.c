@@ -91,18 +91,53 @@ static void overrides_put(struct call *c, json_t *item, const char *key, json_t 
 		c->err = -ENOMEM;
 }
 
-static void overrides_put_deadline(struct call *c, json_t *item, const struct lb_backend *b)
+static bool overrides_report(const struct call *c, const struct lb_backend *b,
+			     struct lb_drain_report *ret)
+{
+	return b && lb_drain_report(lb_backends_drains(c->backends), b, ret);
+}
+
+static json_t *overrides_time(uint64_t ms, uint64_t from_ms)
+{
+	return ms == LB_DRAIN_NEVER ? json_string("never")
+				    : json_integer((json_int_t)(from_ms + ms));
+}
+
+/* Whether a command waits for flows of <r>. */
+static bool overrides_is_awaited(const struct lb_drain_report *r)
+{
+	return r->terms.wait_ms && (r->flows || r->sticky);
+}
+
+/* Adds the terms of the drain of <b>. If it drains <as_usual>, only those that a command gave. */
+static void overrides_put_terms(struct call *c, json_t *item, const struct lb_backend *b,
+				bool as_usual)
+{
+	uint64_t now = lb_clock_real_ms();
+	struct lb_drain_report r;
+
+	if (!overrides_report(c, b, &r))
+		return;
+	if (overrides_is_awaited(&r))
+		overrides_put(c, item, "wait_until_ms", overrides_time(r.terms.wait_ms, now));
+	if (as_usual && !r.ordered)
+		return;
+	if (as_usual)
+		overrides_put(c, item, "own_terms", json_true());
+	if (r.terms.deadline_ms != LB_DRAIN_OPEN)
+		overrides_put(c, item, "deadline_ms", overrides_time(r.terms.deadline_ms, now));
+	if (r.terms.idle_ms)
+		overrides_put(c, item, "close_idle_ms", overrides_time(r.terms.idle_ms, 0));
+}
+
+/* Whether the file drains <e>, and a command has a say in the drain of its backend <b>. */
+static bool overrides_has_terms(const struct call *c, const struct lb_pool_entry *e,
+				const struct lb_backend *b)
 {
 	struct lb_drain_report r;
 
-	if (!b || !lb_drain_report(lb_backends_drains(c->backends), b, &r))
-		return;
-	if (r.cut_in_ms != LB_DRAIN_NEVER)
-		overrides_put(
-			c, item, "deadline_ms",
-			json_integer((json_int_t)lb_clock_real_ms() + (json_int_t)r.cut_in_ms));
-	else if (!r.closes_idle)
-		overrides_put(c, item, "deadline_ms", json_string("never"));
+	return e->config.drain && overrides_report(c, b, &r) &&
+	       (r.ordered || overrides_is_awaited(&r));
 }
 
 /* Adds an item for <t>, which has the bits <out> in place of <usual>. <weight> 0: the usual one. */
@@ -117,8 +152,8 @@ static void overrides_add(struct call *c, const struct lb_target *t, uint8_t out
 
 	if ((out ^ usual) & LB_BACKEND_DRAINS)
 		overrides_put(c, item, "drain", json_boolean(out & LB_BACKEND_DRAINS));
-	if (out & ~usual & LB_BACKEND_DRAINS)
-		overrides_put_deadline(c, item, t->one);
+	if (out & LB_BACKEND_DRAINS && (!(usual & LB_BACKEND_DRAINS) || e->config.drain))
+		overrides_put_terms(c, item, t->one, usual & LB_BACKEND_DRAINS);
 	if ((out ^ usual) & LB_BACKEND_DISABLED)
 		overrides_put(c, item, "disabled", json_boolean(out & LB_BACKEND_DISABLED));
 	if (weight) {
@@ -146,9 +181,12 @@ static void overrides_list_rule(struct call *c, struct lb_rule *rule)
 		uint32_t weight = e->whole_weight / LB_WEIGHT_UNIT;
 		struct lb_target t;
 
-		if (e->out == overrides_out_in_file(e) && weight == e->config.weight)
+		if (!e->out && !e->config.drain && weight == e->config.weight)
 			continue;
 		t = overrides_target(rule, e);
+		if (e->out == overrides_out_in_file(e) && weight == e->config.weight &&
+		    !overrides_has_terms(c, e, t.one))
+			continue;
 		overrides_add(c, &t, e->out, overrides_out_in_file(e),
 			      weight == e->config.weight ? 0 : weight);
 	}
@@ -180,20 +218,27 @@ struct item {
 	const char *rule, *backend, *address;
 	int drain, disabled; /* -1: as usual */
 	int weight, file_weight;
-	json_t *deadline;
+	int own_terms;
+	json_t *deadline, *idle;
+	json_int_t wait_until_ms;
 };
+
+static bool overrides_is_time(const json_t *j)
+{
+	return !j || json_is_string(j) || json_integer_value(j) > 0;
+}
 
 static bool overrides_read(const json_t *j, struct item *it)
 {
 	*it = (struct item){.drain = -1, .disabled = -1};
-	if (json_unpack((json_t *)j, "{s:s,s:s,s?s,s?b,s?b,s?i,s?i,s?o}", "rule", &it->rule,
-			"backend", &it->backend, "address", &it->address, "drain", &it->drain,
-			"disabled", &it->disabled, "weight", &it->weight, "file_weight",
-			&it->file_weight, "deadline_ms", &it->deadline))
+	if (json_unpack((json_t *)j, "{s:s,s:s,s?s,s?b,s?b,s?i,s?i,s?o,s?o,s?I,s?b}", "rule",
+			&it->rule, "backend", &it->backend, "address", &it->address, "drain",
+			&it->drain, "disabled", &it->disabled, "weight", &it->weight, "file_weight",
+			&it->file_weight, "deadline_ms", &it->deadline, "close_idle_ms", &it->idle,
+			"wait_until_ms", &it->wait_until_ms, "own_terms", &it->own_terms))
 		return false;
-	return it->weight >= 0 && it->weight <= WEIGHT_MAX &&
-	       (!it->deadline || json_is_string(it->deadline) ||
-		json_integer_value(it->deadline) > 0);
+	return it->weight >= 0 && it->weight <= WEIGHT_MAX && overrides_is_time(it->deadline) &&
+	       overrides_is_time(it->idle) && it->wait_until_ms >= 0;
 }
 
 bool lb_overrides_are_sound(const json_t *list)
@@ -278,22 +323,44 @@ void lb_overrides_mark(struct lb_backends *b, const json_t *list)
 	}
 }
 
-/* The argument for lb_drain_begin(). A deadline that has passed still lets idle flows close. */
-static uint64_t overrides_drain_ms(const struct item *it)
+/* A deadline that has passed still lets idle flows close. */
+static struct lb_drain_terms overrides_terms(const struct item *it)
 {
 	uint64_t until = (uint64_t)json_integer_value(it->deadline), now = lb_clock_real_ms();
+	uint64_t wait_until = (uint64_t)it->wait_until_ms;
+	struct lb_drain_terms terms = {
+		.deadline_ms = until > now ? until - now : 1,
+		.idle_ms = json_is_string(it->idle) ? LB_DRAIN_NEVER
+						    : (uint64_t)json_integer_value(it->idle),
+		.wait_ms = wait_until > now ? wait_until - now : 0,
+	};
 
 	if (!until)
-		return it->deadline ? LB_DRAIN_NEVER : LB_DRAIN_OPEN;
-	return until > now ? until - now : 1;
+		terms.deadline_ms = it->deadline ? LB_DRAIN_NEVER : LB_DRAIN_OPEN;
+	return terms;
+}
+
+/* The terms of the drains of <t> are no override any more. */
+static void overrides_leave_to_file(const struct lb_target *t)
+{
+	for (uint32_t i = 0; i < t->count; i++)
+		if (lb_target_has(t, t->all[i]))
+			lb_drain_note_ordered(t->all[i], false);
 }
 
 static void overrides_restore_drain(struct lb_backends *b, const struct lb_target *t,
 				    const struct item *it)
 {
-	if (it->drain > 0 && lb_override_drain(b, t, overrides_drain_ms(it)))
+	const struct lb_pool_entry *e = t->entry ?: t->one->entry;
+	const struct lb_drain_terms terms = overrides_terms(it);
+
+	if (it->drain <= 0 && !(it->own_terms && e->config.drain))
+		lb_override_await(b, t, terms.wait_ms);
+	else if (lb_override_drain(b, t, terms))
 		lb_warn("rule %s: backend %s cannot be drained: out of memory", it->rule,
 			it->backend);
+	if (it->drain > 0 && !lb_drain_terms_rule_idle(&terms))
+		overrides_leave_to_file(t);
 }
 
 static void overrides_do_restore(void *arg)
@@ -330,7 +397,7 @@ int lb_overrides_put_drain(struct lb_backends *b, json_t *item, const struct lb_
 	struct call c = {.backends = b};
 
 	overrides_put(&c, item, "drain", json_true());
-	overrides_put_deadline(&c, item, backend);
+	overrides_put_terms(&c, item, backend, false);
 	return c.err;
 }
 
@@ -357,18 +424,27 @@ static bool overrides_is_weighed(const struct lb_target *t)
 	return t->entry->whole_weight != usual;
 }
 
+/* Drains <t> as the file says. */
+static void overrides_revert_drain(struct call *c, const struct lb_target *t)
+{
+	struct lb_drain_report r;
+
+	if (lb_target_is(t, LB_BACKEND_DRAINS, true) &&
+	    !(overrides_report(c, t->one, &r) && r.ordered))
+		return;
+	if (lb_override_drain(c->backends, t, lb_drain_terms_of_file(t->rule)))
+		c->err = -ENOMEM;
+	overrides_leave_to_file(t);
+}
+
 static void overrides_revert_entry(struct call *c, const struct lb_target *t)
 {
-	const struct lb_timeouts_config *timeouts = &t->rule->config->timeouts;
 	const struct lb_pool_entry *e = t->entry;
 
 	if (e->config.drain && !c->all)
 		return;
-	if (e->config.drain &&
-	    (!(e->out & LB_BACKEND_DRAINS) || !lb_target_is(t, LB_BACKEND_DRAINS, true)) &&
-	    lb_override_drain(c->backends, t,
-			      timeouts->has_drain_ms ? timeouts->drain_ms : LB_DRAIN_OPEN))
-		c->err = -ENOMEM;
+	if (e->config.drain)
+		overrides_revert_drain(c, t);
 	if (overrides_is_weighed(t))
 		(void)lb_override_weigh(t, e->config.weight);
 	if (!e->config.drain)
@@ -385,7 +461,8 @@ static void overrides_revert_absent(struct call *c, const struct lb_rule *rule,
 	(void)lb_override_disable(c->backends, &t, b->entry->out & LB_BACKEND_DISABLED);
 	if (!(b->entry->out & LB_BACKEND_DRAINS))
 		(void)lb_override_undrain(c->backends, &t);
-	else if (lb_override_drain(c->backends, &t, LB_DRAIN_OPEN))
+	else if (lb_override_drain(c->backends, &t,
+				   (struct lb_drain_terms){.deadline_ms = LB_DRAIN_OPEN}))
 		c->err = -ENOMEM;
 }
 

@@ -6,6 +6,10 @@
  *   address         only if the item is about one address of the entry. It follows the entry's item
  *   drain, disabled true or false, where that differs from the file, or from the address's entry
  *   deadline_ms     of a drain: real time since 1970, or "never"; none: only idle flows are closed
+ *   close_idle_ms   of a drain: --close-idle, or "never"
+ *   wait_until_ms   of a drain: the real time at which the last --wait for it ends
+ *   own_terms       true in place of `drain` if the file drains the backend too, but a command has
+ *                   replaced the deadline and the silence. They hold only while the file does so
  *   weight          where it differs. It holds only while the file has `file_weight`
  *
  * Any thread but the one that watches the backends, while that one runs, if nothing else is said.

@@ -114,8 +114,9 @@ static const struct lb_schema_key backend_keys[] = {
 	 TCP_UDP, .help = "Share of the rule's new connections, relative to its other backends."},
 	{"drain", BOOL(lb_backend_config, drain), .def = "false", EVERY_PATH, TCP_UDP,
 	 .help = "Take the backend out of service, so that it gets no new connections. Open "
-		 "connections continue and are closed when they become idle, or reset after "
-		 "`timeouts.drain_ms` if the file sets that key."},
+		 "connections continue for `timeouts.drain_ms` if the file sets that key. "
+		 "Otherwise "
+		 "they continue until they have looked idle for `timeouts.drain_idle_ms`."},
 	{"backup", BOOL(lb_backend_config, backup), .def = "false", EVERY_PATH, TCP_UDP,
 	 .help = "Use this backend only when no regular backend can take the client. See "
 		 "docs/backends.md."},
@@ -225,8 +226,15 @@ static const struct lb_schema_key timeouts_keys[] = {
 	{"drain_ms", MS(lb_timeouts_config, drain_ms), GIVEN(lb_timeouts_config, has_drain_ms),
 	 RANGE(0, 7 * DAY), .def = "30s", EVERY_PATH, TCP_UDP,
 	 .help = "Grace period for open connections at shutdown, or when a reload removes their "
-		 "rule. Connections that are still open after this time are reset. If the file "
-		 "sets `drain_ms`, this time also applies to backends with `drain: true`."},
+		 "rule. At its end, those that look idle are closed, and the others are reset. If "
+		 "the file sets `drain_ms`, this time also applies to backends with `drain: "
+		 "true`."},
+	{"drain_idle_ms", MS(lb_timeouts_config, drain_idle_ms), RANGE(1000, 7 * DAY), .def = "5s",
+	 .nothing = "never", RARE, EVERY_PATH,
+	 TCP_ONLY("the drain of a backend leaves UDP flows to idle_ms"), HARMLESS,
+	 .help = "A drain that has neither a deadline nor `--wait` closes a connection that has "
+		 "looked idle for this time. That may hit a slow request, which `never` avoids. "
+		 "See docs/operations.md."},
 	{"upgrade_drain_ms", MS(lb_timeouts_config, upgrade_drain_ms), RANGE(0, 7 * DAY),
 	 .def = "0", EVERY_PATH, TCP_ONLY("all UDP flows move to the new daemon"), HARMLESS,
 	 .help = "Grace period for connections that stay in the old daemon after an upgrade, such "

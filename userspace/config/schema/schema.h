@@ -85,7 +85,7 @@ struct lb_schema_key {
 	const char *def; /* default, as it would be written in lb.yaml; NULL: zero, none or empty */
 	/* Text for the docs: what a missing value means, when <def> cannot express it. */
 	const char *otherwise;
-	/* The word that stands for an empty string, address or list, such as "off". */
+	/* The word that stands for an empty string, address, list or time, such as "off". */
 	const char *nothing;
 	/* Address outside a rule: its protocol, "tcp" or "udp", which it may begin with. */
 	const char *scheme;
@@ -190,7 +190,7 @@ void lb_schema_value_print(const struct lb_schema_key *key, const void *field, F
 bool lb_schema_value_equal(const struct lb_schema_key *key, const void *a, const void *b);
 /* Frees what the field points to and sets the field to zero. */
 void lb_schema_value_free(const struct lb_schema_key *key, void *field);
-/* True for a string or address that is missing in the file, or is "off". */
+/* True for a string or address that is missing in the file, and for the key's word <nothing>. */
 bool lb_schema_value_is_nothing(const struct lb_schema_key *key, const void *field);
 
 /* --- schema/spellings.c: other ways to write a value ------------------------------------------ */

@@ -711,7 +711,7 @@ bool lb_schema_value_is_nothing(const struct lb_schema_key *key, const void *fie
 		return !*(char *const *)field;
 	if (key->type == LB_SCHEMA_ADDRESS || key->type == LB_SCHEMA_HOST)
 		return ((const struct lb_addr *)field)->sa.sa_family == AF_UNSPEC;
-	return false;
+	return key->type == LB_SCHEMA_MS && key->nothing && !*(const uint64_t *)field;
 }
 
 bool lb_schema_value_equal(const struct lb_schema_key *key, const void *a, const void *b)

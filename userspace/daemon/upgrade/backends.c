@@ -50,7 +50,11 @@ static json_t *takeover_backends_write_backend(struct work *w, const struct lb_b
 			    drain.cut_in_ms == LB_DRAIN_NEVER
 				    ? json_null()
 				    : json_integer((json_int_t)drain.cut_in_ms));
-	json_object_set_new(j, "drain_closes_idle", json_boolean(drain.closes_idle));
+	json_object_set_new(j, "drain_closes_idle",
+			    json_boolean(drain.terms.deadline_ms != LB_DRAIN_NEVER));
+	/* -1 stands for LB_DRAIN_NEVER. */
+	json_object_set_new(j, "drain_idle_ms", json_integer((json_int_t)drain.terms.idle_ms));
+	json_object_set_new(j, "drain_wait_ms", json_integer((json_int_t)drain.terms.wait_ms));
 	return j;
 }
 
@@ -137,6 +141,15 @@ static uint64_t takeover_backends_drain_ms(const json_t *at)
 	return takeover_backends_is_true(at, "drain_closes_idle") ? LB_DRAIN_OPEN : LB_DRAIN_NEVER;
 }
 
+static struct lb_drain_terms takeover_backends_terms(const json_t *at)
+{
+	return (struct lb_drain_terms){
+		.deadline_ms = takeover_backends_drain_ms(at),
+		.idle_ms = (uint64_t)json_integer_value(json_object_get(at, "drain_idle_ms")),
+		.wait_ms = lb_parcel_number_at(at, "drain_wait_ms"),
+	};
+}
+
 /* Continues the drain <at> if its backend is not in the pool. */
 static void takeover_backends_read_removed(struct work *w, const struct lb_rule *rule,
 					   const json_t *at)
@@ -150,8 +163,8 @@ static void takeover_backends_read_removed(struct work *w, const struct lb_rule 
 		return;
 	b = lb_pool_adopt(rule->pool, rule->config, name, &addr);
 	if (b && b->out & LB_BACKEND_LEFT &&
-	    !lb_drain_begin(lb_backends_drains(w->backends), rule, b,
-			    takeover_backends_drain_ms(at), true))
+	    !lb_drain_begin(lb_backends_drains(w->backends), rule, b, takeover_backends_terms(at),
+			    true))
 		lb_drain_await(b);
 	lb_pool_put(&b);
 }
@@ -170,7 +183,7 @@ static void takeover_backends_read_drain(struct work *w, const struct lb_rule *r
 		b->entry->out &= (uint8_t)~LB_BACKEND_DRAINS;
 	if (!ms)
 		return;
-	(void)lb_drain_begin(drains, rule, b, takeover_backends_drain_ms(at), true);
+	(void)lb_drain_begin(drains, rule, b, takeover_backends_terms(at), true);
 	if (w->older && lb_parcel_number_at(entry, "out") & LB_BACKEND_DRAINS)
 		b->entry->out |= LB_BACKEND_DRAINS;
 }

@@ -179,6 +179,7 @@ static json_t *counters_write_backend(const struct lb_backend *b)
 
 	lb_pool_read_counts(b, &counts);
 	j = counters_write_counts(&counts);
+	json_object_set_new(j, "flows", json_integer((json_int_t)lb_backend_active(b)));
 	json_object_set_new(j, "peak", json_integer((json_int_t)lb_backend_peak(b)));
 	for (size_t i = 0; i < LB_TIME_MAX_; i++)
 		if (lb_recent_mean(&b->times[i], &mean))
@@ -307,6 +308,31 @@ static int counters_read_backends(const json_t *is, const json_t *was, struct lb
 	return err;
 }
 
+/*
+ * Notes which backends of <pool> have flows in the previous daemon, by its <counts> of them. An
+ * earlier version tells only whether the rule <is_active>.
+ */
+static void counters_note_flows(struct lb_pool *pool, const json_t *counts, bool is_active)
+{
+	struct lb_backend **all = NULL;
+	uint32_t count = 0;
+
+	(void)lb_pool_snapshot(pool, &all, &count);
+	for (uint32_t i = 0; i < count; i++) {
+		const json_t *entry = json_object_get(counts, all[i]->config->addr);
+		char addr[LB_ADDR_STR_MAX];
+		const json_t *flows =
+			json_object_get(json_object_get(json_object_get(entry, "addresses"),
+							lb_server_addr_format(&all[i]->addr, addr)),
+					"flows");
+
+		__atomic_store_n(&all[i]->in_predecessor,
+				 is_active && entry && (!flows || json_integer_value(flows)),
+				 __ATOMIC_RELAXED);
+	}
+	lb_pool_snapshot_free(&all, count);
+}
+
 /* --- rules ------------------------------------------------------------------------------------ */
 
 static json_t *counters_write_rule(const struct lb_rule *rule, struct lb_counters *c)
@@ -364,6 +390,8 @@ static int counters_read_rules(struct lb_service *s, const json_t *is, const jso
 			continue;
 		counters_read_fields(rule_fields, LB_ARRAY_SIZE(rule_fields),
 				     json_object_get(j, "counters"), NULL, &s->before_counters[i]);
+		counters_note_flows(rule->pool, json_object_get(j, "backends"),
+				    s->before_counters[i].active);
 		err = counters_read_backends(
 			json_object_get(j, "backends"),
 			json_object_get(json_object_get(was, name), "backends"), rule->pool);
@@ -469,8 +497,11 @@ static int counters_restore(struct lb_service *s, const struct lb_parcel *p)
 void lb_takeover_state_end(struct lb_service *s)
 {
 	lb_service_hold(s);
-	for (size_t i = 0; s->before_counters && i < s->rules_count; i++)
+	for (size_t i = 0; s->before_counters && i < s->rules_count; i++) {
 		s->before_counters[i].active = 0;
+		if (s->rules[i].config)
+			counters_note_flows(s->rules[i].pool, NULL, false);
+	}
 	counters_expect_flows(s);
 	json_decref(s->before_rules);
 	s->before_rules = NULL;

@@ -99,6 +99,7 @@ struct lb_session {
 	bool name_refused;     /* the last handshake with a backend failed for the client's name */
 	bool rechecked;
 	bool stalled; /* already counted against its backend as stalled */
+	bool rested;  /* see struct lb_flow_ref */
 	bool carrying;
 	bool closed;
 	bool first_counted;     /* the time to the backend's first byte is in the counters */

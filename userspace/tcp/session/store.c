@@ -33,6 +33,7 @@ static bool sessions_slice(struct lb_flow_cursor *at)
 			lb_flow_found(at, &(struct lb_flow_ref){.rule = s->served_by,
 								.backend = s->backend,
 								.opening = !s->carrying,
+								.rested = &s->rested,
 								.item = s});
 	}
 	return true;

@@ -39,6 +39,7 @@ struct lb_graft_owner {
 	 */
 	bool counted;
 	bool client_waits; /* its client is left to lb_flow_table_inherit_client() */
+	bool rested;       /* see struct lb_flow_ref */
 	bool checked : 1;  /* the sweep has visited the flow */
 	bool has_note : 1; /* see note.h */
 	bool copied : 1;   /* another node may have a copy of it */

@@ -67,7 +67,7 @@ static void limits_enter(struct lb_flow_table *ft, uint32_t entry, const struct 
 		lb_slots_adopt_client(&owner->slots, &client);
 	owner->counted = true;
 	owner->asked = 0;
-	owner->checked = owner->has_note = owner->copied = owner->astray = false;
+	owner->checked = owner->has_note = owner->copied = owner->astray = owner->rested = false;
 	owner->astray_s = 0;
 	lb_account_sni_route(ft->opts.account, rule, 1);
 	__atomic_fetch_add(&ft->grafts->kept, 1, __ATOMIC_RELAXED);

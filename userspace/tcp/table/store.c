@@ -57,7 +57,7 @@ static bool table_has_flow(struct lb_flow_table *ft, struct lb_flow_cursor *at)
 
 static void table_visit(struct lb_flow_table *ft, struct lb_flow_cursor *at)
 {
-	const struct lb_graft_owner *owner = table_owner_of(ft, at->index);
+	struct lb_graft_owner *owner = table_owner_of(ft, at->index);
 	struct lb_graft *g = table_entry_of(ft, at->index);
 
 	if ((at->visitor.with_ended ? !g->end_reason : table_is_living(g)) &&
@@ -66,6 +66,7 @@ static void table_visit(struct lb_flow_table *ft, struct lb_flow_cursor *at)
 		lb_flow_found(at, &(struct lb_flow_ref){.rule = owner->rule,
 							.rule_hash = g->rule_hash,
 							.backend = owner->backend,
+							.rested = &owner->rested,
 							.item = g,
 							.index = at->index});
 }

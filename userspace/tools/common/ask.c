@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 #include <sys/socket.h>
 #include <sys/time.h>
 #include <sys/un.h>
@@ -14,8 +15,10 @@
 #include "base/clock.h"
 #include "config/units.h"
 
-#define PATIENCE_S 60
-#define REPLY_MAX  (256u << 20)
+#define PATIENCE_MS 60000u
+/* So long after the end of a --wait, a daemon may still answer. */
+#define GRACE_MS  3000u
+#define REPLY_MAX (256u << 20)
 
 /* The pause before a request is sent again that the daemon has not read. */
 #define UNREAD_PAUSE_US 20000u
@@ -80,9 +83,9 @@ int lb_ask_add_time(struct lb_ask *a, const char *key, const char *text)
 	return 0;
 }
 
-int lb_ask_connect(const char *path, int flags)
+static int ask_connect(const char *path, int flags, uint64_t ms)
 {
-	const struct timeval patience = {.tv_sec = PATIENCE_S};
+	const struct timeval patience = {(time_t)(ms / 1000), (suseconds_t)(ms % 1000 * 1000)};
 	struct sockaddr_un addr = {.sun_family = AF_UNIX};
 	LB_AUTO_CLOSE int fd = -1;
 
@@ -95,6 +98,11 @@ int lb_ask_connect(const char *path, int flags)
 	    connect(fd, (const struct sockaddr *)&addr, sizeof(addr)))
 		return -errno;
 	return LB_TAKE_FD(fd);
+}
+
+int lb_ask_connect(const char *path, int flags)
+{
+	return ask_connect(path, flags, PATIENCE_MS);
 }
 
 static int ask_send_all(int fd, const char *bytes, size_t len)
@@ -165,18 +173,45 @@ int lb_ask_send(int fd, struct lb_ask *a, char **reply, size_t *len)
 	return 0;
 }
 
+/* Returns the time until <end_ms>, and at least 1: to a socket and to the daemon, 0 means none. */
+static uint64_t ask_left_ms(uint64_t end_ms)
+{
+	uint64_t now_ms = lb_clock_ms();
+
+	return end_ms > now_ms ? end_ms - now_ms : 1;
+}
+
 static int ask_once(const char *path, struct lb_ask a, char **reply, size_t *len)
 {
-	LB_AUTO_CLOSE int fd = lb_ask_connect(path, 0);
+	uint64_t ms = a.end_ms ? ask_left_ms(a.end_ms + GRACE_MS) : PATIENCE_MS;
+	LB_AUTO_CLOSE int fd = ask_connect(path, 0, MIN(ms, PATIENCE_MS));
+	char left[24];
 
+	if (a.tells_end) {
+		(void)snprintf(left, sizeof(left), "%llu",
+			       (unsigned long long)ask_left_ms(a.end_ms));
+		lb_ask_add_option(&a, "wait_ms", left);
+	}
 	return fd < 0 ? fd : lb_ask_send(fd, &a, reply, len);
+}
+
+/* A daemon of an earlier version refuses the word wait_ms, and has done nothing then. */
+static int ask_any_version(const char *path, struct lb_ask a, char **reply, size_t *len)
+{
+	int err = ask_once(path, a, reply, len);
+
+	if (err || !a.tells_end || !strstr(*reply, "\"error\":\"'wait_ms="))
+		return err;
+	free(LB_TAKE_PTR(*reply));
+	a.tells_end = false;
+	return ask_once(path, a, reply, len);
 }
 
 int lb_ask_at(const char *path, const struct lb_ask *a, uint32_t again_ms, char **reply,
 	      size_t *len)
 {
 	for (uint64_t end_ms = lb_clock_ms() + again_ms;; usleep(UNREAD_PAUSE_US)) {
-		int err = ask_once(path, *a, reply, len);
+		int err = ask_any_version(path, *a, reply, len);
 		bool unread = err ? err == -ECONNRESET
 				  : !strcmp(*reply, LB_ADMIN_REFUSAL(LB_ADMIN_IS_FULL));
 

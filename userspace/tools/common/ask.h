@@ -18,6 +18,9 @@ struct lb_ask {
 	char text[LB_ADMIN_LINE_MAX + 1]; /* the request line with its newline */
 	size_t len;
 	const char *problem; /* why the request must not be sent; NULL: it may */
+	/* For lb_ask_at(): when the caller's --wait ends, by lb_clock_ms(); 0: it has none. */
+	uint64_t end_ms;
+	bool tells_end; /* the request gets the word wait_ms, if the daemon knows that */
 };
 
 /* Adds the command, or a word that it needs. Quotes the word if necessary. */
@@ -52,7 +55,8 @@ int lb_ask_read(int fd, struct lb_ask_reply *r, size_t max);
 int lb_ask_send(int fd, struct lb_ask *a, char **reply, size_t *len);
 /*
  * Like lb_ask_send(), over a new connection to <path>. A request that the daemon has not read is
- * sent again for <again_ms>: that daemon had too many clients, or has ended after an upgrade.
+ * sent again for <again_ms>: that daemon had too many clients, or has ended after an upgrade. A
+ * daemon that is still silent some seconds after a->end_ms causes -EAGAIN.
  */
 int lb_ask_at(const char *path, const struct lb_ask *a, uint32_t again_ms, char **reply,
 	      size_t *len);

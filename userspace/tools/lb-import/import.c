@@ -127,6 +127,19 @@ static const struct lb_node *import_find_variable(const struct lb_node *node)
 	return found;
 }
 
+/* None of the programs closes a connection because it looks idle in a drain. */
+static void import_keep_idle(const struct lb_job *job)
+{
+	const struct lb_node *rules = lb_node_get(job->root, "rules");
+
+	lb_node_each (rule, rules) {
+		const struct lb_node *protocol = lb_node_get(rule, "protocol");
+
+		if (!protocol || strcmp(protocol->text, "udp") != 0)
+			lb_node_word(rule, "timeouts.drain_idle_ms", "never");
+	}
+}
+
 static void import_print_head(struct lb_buffer *b, size_t differences)
 {
 	struct lb_buffer head = {.job = b->job};
@@ -151,6 +164,7 @@ static enum lb_import_result import_run(struct lb_job *job, const struct lb_impo
 	lb_listeners_settle(job);
 	lb_refusals_settle(job);
 	lb_shared_upgrade_drain(job);
+	import_keep_idle(job);
 	if (import_has_rules(job))
 		lb_verify(job);
 	lb_files_note_hidden(job);

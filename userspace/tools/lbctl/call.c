@@ -188,8 +188,10 @@ static void call_drain_older(const struct lb_call *c, const char *path, const ch
 	rows = call_backends_of(c, reply);
 	for (size_t i = 0; (row = json_array_get(rows, i)) && *lb_word(row, "rule"); i++) {
 		bool drains = call_is(c, "remove") || !strcmp(lb_word(row, "wanted"), "drain") ||
-			      json_is_false(json_object_get(row, "drain"));
-		struct lb_ask ask = {0};
+			      json_is_false(json_object_get(row, "drain")) ||
+			      lb_override_has_only_terms(row);
+		struct lb_ask ask = {.end_ms = c->ask.end_ms,
+				     .tells_end = drains && c->ask.tells_end};
 
 		if (call_is(c, "add") && !json_is_true(json_object_get(row, "changed")))
 			continue;
@@ -202,6 +204,8 @@ static void call_drain_older(const struct lb_call *c, const char *path, const ch
 			lb_ask_add(&ask, lb_word(row, "backend"));
 		if (drains && c->values[LB_WORD_DEADLINE])
 			(void)lb_ask_add_time(&ask, "deadline_ms", c->values[LB_WORD_DEADLINE]);
+		if (drains && c->values[LB_WORD_CLOSE_IDLE])
+			(void)lb_ask_add_time(&ask, "close_idle_ms", c->values[LB_WORD_CLOSE_IDLE]);
 		json_decref(lb_older_ask_every(path, &ask, NULL));
 	}
 	json_decref(rows);
@@ -304,6 +308,24 @@ static enum lb_ctl_exit call_finish_removal(struct lb_call *c)
 	return call_show(c, text ?: "", text ? strlen(text) : 0);
 }
 
+/* A daemon of an earlier version does not learn of the wait, and says nothing of idle flows. */
+static void call_warn_if_unheard(const struct lb_call *c, json_t *reply)
+{
+	json_auto_t *rows = call_backends_of(c, reply);
+	const json_t *row;
+
+	for (size_t i = 0; !c->values[LB_WORD_DEADLINE] && (row = json_array_get(rows, i)); i++) {
+		if ((!c->wait.removed && strcmp(lb_word(row, "wanted"), "drain") != 0) ||
+		    !json_integer_value(json_object_get(row, "flows")) ||
+		    json_object_get(row, "close_idle_ms"))
+			continue;
+		fputs("lbctl: warning: this daemon is older than lbctl, and closes flows that look "
+		      "idle for 5s; --deadline never keeps them\n",
+		      stderr);
+		return;
+	}
+}
+
 /* Waits for the end of a change that has the reply <text>, and shows that. */
 static enum lb_ctl_exit call_wait(struct lb_call *c, const char *text, size_t len)
 {
@@ -315,6 +337,7 @@ static enum lb_ctl_exit call_wait(struct lb_call *c, const char *text, size_t le
 		return call_show(c, text, len);
 	}
 	call_print_warnings(reply);
+	call_warn_if_unheard(c, reply);
 	err = lb_wait_for_states(&c->wait);
 	if (!err && c->wait.removed) {
 		json_decref(reply);
@@ -340,7 +363,7 @@ static enum lb_ctl_exit call_ask_and_wait(struct lb_call *c, const char *path)
 	size_t len = 0;
 
 	c->wait.path = path;
-	c->wait.end_ms = lb_clock_ms() + c->wait_ms;
+	c->wait.end_ms = c->ask.end_ms;
 	/* In its rule, a backend keeps its name and its drain across a restart of the daemon. */
 	if (c->wait.removed)
 		lb_ask_add_option(&ask, "drain_only", "yes");
@@ -396,6 +419,10 @@ enum lb_ctl_exit lb_call_run(struct lb_call *c)
 
 		top.path = path;
 		return lb_top_run(&top);
+	}
+	if (c->values[LB_CALL_WAIT]) {
+		c->ask.end_ms = lb_clock_ms() + c->wait_ms;
+		c->ask.tells_end = !call_is(c, "add");
 	}
 	if (call_is(c, "leave"))
 		return call_leave(c, path);

@@ -39,7 +39,8 @@ _lbctl()
 		case $word in
 		--socket | --instance) connection+=("$word" "${words[++i]}") ;;
 		--rule | --backend | --client | --carrier | --sort | --limit | --over | --deadline | \
-			--every | --binary | --timeout | --wait | --for | --by | --name | --weight) ((i++)) ;;
+			--every | --binary | --timeout | --wait | --for | --by | --name | --weight | \
+			--close-idle) ((i++)) ;;
 		-*) ;;
 		*) said+=("$word") ;;
 		esac
@@ -48,7 +49,8 @@ _lbctl()
 	--socket | --binary) mapfile -t COMPREPLY < <(compgen -f -- "$cur"); return ;;
 	--carrier) mapfile -t COMPREPLY < <(compgen -W "relay sockmap graft nat" -- "$cur"); return ;;
 	--sort) mapfile -t COMPREPLY < <(compgen -W "age idle bytes rate rtt backlog" -- "$cur"); return ;;
-	--deadline) mapfile -t COMPREPLY < <(compgen -W "30s 5min 1h never" -- "$cur"); return ;;
+	--deadline | --close-idle)
+		mapfile -t COMPREPLY < <(compgen -W "30s 5min 1h never" -- "$cur"); return ;;
 	--wait | --for) mapfile -t COMPREPLY < <(compgen -W "30s 5min 1h" -- "$cur"); return ;;
 	--every) mapfile -t COMPREPLY < <(compgen -W "500ms 1s 2s 5s 10s" -- "$cur"); return ;;
 	--instance | --client | --limit | --over | --timeout | --by | --name | --weight) return ;;

@@ -42,10 +42,10 @@ static bool leave_is(const json_t *reply, const char *state)
 }
 
 /* Replaces *reply by the daemon's present one. Returns 0 or -errno. */
-static int leave_ask(const char *path, json_t **reply)
+static int leave_ask(const struct lb_call *c, const char *path, json_t **reply)
 {
 	LB_AUTO_FREE char *text = NULL;
-	struct lb_ask ask = {0};
+	struct lb_ask ask = {.end_ms = c->ask.end_ms, .tells_end = c->ask.tells_end};
 	json_t *fresh;
 	size_t len;
 	int err;
@@ -83,7 +83,7 @@ static void leave_complain(const struct lb_call *c, const json_t *reply)
 
 enum lb_ctl_exit lb_leave_await(const struct lb_call *c, const char *path, json_t *reply)
 {
-	uint64_t end_ms = c->values[LB_CALL_WAIT] ? lb_clock_ms() + c->wait_ms : UINT64_MAX;
+	uint64_t end_ms = c->ask.end_ms ?: UINT64_MAX;
 	uint64_t heard_ms = lb_clock_ms();
 	struct progress progress = {};
 	int err = 0;
@@ -94,7 +94,7 @@ enum lb_ctl_exit lb_leave_await(const struct lb_call *c, const char *path, json_
 		if (!c->json)
 			leave_print_progress(&progress, reply);
 		usleep(PAUSE_US);
-		err = leave_ask(path, &reply);
+		err = leave_ask(c, path, &reply);
 		heard_ms = err ? heard_ms : lb_clock_ms();
 	}
 	done = leave_is(reply, "left");

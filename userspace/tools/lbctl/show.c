@@ -519,6 +519,9 @@ static void show_cell_drain(const struct column *c, const json_t *row, char *tex
 
 	if (!json_is_object(drain))
 		(void)snprintf(text, CELL_MAX, "-");
+	else if (!show_number_of(drain, "flows") &&
+		 json_is_true(json_object_get(drain, "old_daemon")))
+		(void)snprintf(text, CELL_MAX, "old daemon");
 	else if (!show_number_of(drain, "flows"))
 		(void)snprintf(text, CELL_MAX, "%s",
 			       json_is_true(json_object_get(drain, "sticky")) ? "sticky clients"
@@ -728,6 +731,7 @@ static void show_print_drain(const json_t *reply, const json_t *row, FILE *out)
 		fputs(", no deadline: a UDP flow that never pauses stays\n", out);
 	else
 		fputs(", no deadline\n", out);
+	lb_show_silence(row, out);
 }
 
 /*

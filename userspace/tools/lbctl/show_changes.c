@@ -34,6 +34,17 @@ void lb_show_subject(const json_t *row, FILE *out)
 
 /* --- set, add, remove ------------------------------------------------------------------------- */
 
+void lb_show_silence(const json_t *row, FILE *out)
+{
+	uint64_t ms = show_changes_number(row, "close_idle_ms");
+	char time[LB_NUMBER_MAX];
+
+	if (ms && show_changes_number(row, "flows"))
+		fprintf(out,
+			"  flows that look idle for %s are closed; --close-idle never keeps them\n",
+			lb_number_ms(ms, time));
+}
+
 void lb_show_wanted(const json_t *row, FILE *out)
 {
 	const char *wanted = lb_word(row, "wanted"), *cause = lb_word(row, "cause");
@@ -60,6 +71,8 @@ void lb_show_wanted(const json_t *row, FILE *out)
 			strstr(lb_word(row, "condition"), "down")
 				? "; it is down, and --deadline 0 resets them"
 				: "");
+	else if (show_changes_is(row, "old_daemon"))
+		fputs(" drains: the previous daemon may still have flows to it\n", out);
 	else if (strstr(lb_word(row, "condition"), "draining"))
 		fputs(" drains: its sticky clients may still come; --deadline moves them\n", out);
 	else
@@ -70,8 +83,10 @@ int lb_show_set(const json_t *reply, FILE *out)
 {
 	const json_t *rows = json_object_get(reply, "backends");
 
-	for (size_t i = 0; i < json_array_size(rows); i++)
+	for (size_t i = 0; i < json_array_size(rows); i++) {
 		lb_show_wanted(json_array_get(rows, i), out);
+		lb_show_silence(json_array_get(rows, i), out);
+	}
 	return 0;
 }
 
@@ -96,6 +111,7 @@ int lb_show_remove(const json_t *reply, FILE *out)
 		fprintf(out, " is removed, and drains: %s\n", LB_COUNTED(flows, "flow"));
 	else
 		fputs(" is removed\n", out);
+	lb_show_silence(reply, out);
 	return 0;
 }
 
@@ -119,17 +135,27 @@ static void show_changes_add_drain(struct lb_table *t, const json_t *item)
 	if (until > now)
 		(void)snprintf(text, sizeof(text), "drain, cut in %s",
 			       lb_number_ms(until - now, left));
-	if (show_changes_is(item, "drain"))
+	else if (*lb_word(item, "deadline_ms") || *lb_word(item, "close_idle_ms"))
+		(void)snprintf(text, sizeof(text), "drain, keeps idle flows");
+	if (!json_object_get(item, "drain"))
+		show_changes_add(t, item, text, "drain");
+	else if (show_changes_is(item, "drain"))
 		show_changes_add(t, item, text, "ready");
 	else
 		show_changes_add(t, item, "ready", *lb_word(item, "address") ? "-" : "drain");
+}
+
+bool lb_override_has_only_terms(const json_t *item)
+{
+	return !json_object_get(item, "drain") &&
+	       (json_object_get(item, "own_terms") || json_object_get(item, "wait_until_ms"));
 }
 
 static void show_changes_add_override(struct lb_table *t, const json_t *item)
 {
 	char now[CHANGE_BYTES], in_file[CHANGE_BYTES];
 
-	if (json_object_get(item, "drain"))
+	if (json_object_get(item, "drain") || lb_override_has_only_terms(item))
 		show_changes_add_drain(t, item);
 	if (json_object_get(item, "disabled"))
 		show_changes_add(t, item,

@@ -42,6 +42,9 @@ static void survival_print_wait(const json_t *leave, FILE *out)
 	if (survival_number(leave, "cut_in_ms") && strcmp(lb_word(leave, "state"), "left") != 0)
 		fprintf(out, "; deadline in %s",
 			lb_number_ms(survival_number(leave, "cut_in_ms"), time));
+	if (json_is_true(json_object_get(leave, "closes_idle")) &&
+	    !strcmp(lb_word(leave, "waits_for"), "flows"))
+		fputs("; those that look idle are closed (see --close-idle)", out);
 	fputc('\n', out);
 }
 

@@ -31,11 +31,24 @@ bool lb_wait_is_for(const struct lb_wait *w, const json_t *row, bool checks)
 	return !checks && !json_is_true(json_object_get(row, "done"));
 }
 
+/* Tells the old daemons how long this command still waits for <backend> of <row>'s rule. */
+static void wait_tell_older(const struct lb_wait *w, const json_t *row, const char *backend)
+{
+	struct lb_ask ask = {.end_ms = w->end_ms, .tells_end = true};
+
+	lb_ask_add(&ask, "set");
+	lb_ask_add(&ask, lb_word(row, "rule"));
+	lb_ask_add_option(&ask, backend, lb_word(row, "wanted"));
+	lb_ask_add_option(&ask, "dry_run", "yes");
+	json_decref(lb_older_ask_every(w->path, &ask, NULL));
+}
+
 /* Adds to <row> the flows that old daemons still have to <backend> of its rule. */
 static void wait_add_older_flows(struct lb_wait *w, json_t *row, const char *backend)
 {
 	json_t *flows = json_object_get(row, "flows"), *older, *reply;
-	struct lb_ask ask = {0};
+	json_int_t own = json_integer_value(flows);
+	struct lb_ask ask = {.end_ms = w->end_ms};
 
 	lb_ask_add(&ask, "flows");
 	lb_ask_add_option(&ask, "rule", lb_word(row, "rule"));
@@ -51,6 +64,8 @@ static void wait_add_older_flows(struct lb_wait *w, json_t *row, const char *bac
 		(void)json_object_set_new(row, "done", json_false());
 	}
 	json_decref(older);
+	if (json_integer_value(flows) > own)
+		wait_tell_older(w, row, backend);
 }
 
 /* Asks once, and replaces w->reply. Returns 0 or -errno. */
@@ -66,6 +81,8 @@ static int wait_ask(struct lb_wait *w)
 		       (unsigned long long)(lb_clock_ms() - w->begin_ms) + 1);
 	lb_ask_add_option(&ask, "dry_run", "yes");
 	lb_ask_add_option(&ask, "checked_ms", ms);
+	ask.end_ms = w->end_ms;
+	ask.tells_end = true;
 	err = lb_ask_at(w->path, &ask, 0, &text, &len);
 	w->has_met_daemon |= !err || err == -EPIPE || err == -ECONNRESET;
 	w->is_put_off = !err && lb_ask_is_put_off(text);
@@ -139,7 +156,7 @@ static size_t wait_count(const struct lb_wait *w, bool ready)
 static bool wait_may_miss_flows(struct lb_wait *w, uint64_t asked_ms)
 {
 	json_int_t silent = json_integer_value(json_object_get(w->reply, "predecessor")), since_ms;
-	struct lb_ask ask = {0};
+	struct lb_ask ask = {.end_ms = w->end_ms};
 	json_t *older, *reply;
 
 	lb_ask_add(&ask, "flows");

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * `--wait`: asks the daemon again and again how far some backends are from their states. Each
- * question has its own connection, so a wait outlasts an upgrade or a restart of the daemon.
+ * question has its own connection, so a wait outlasts an upgrade or a restart of the daemon. It
+ * also says how long the wait still lasts, so that the drains close idle flows just in time.
  */
 #ifndef LB_TOOLS_LBCTL_WAIT_H
 #define LB_TOOLS_LBCTL_WAIT_H

@@ -342,6 +342,13 @@ def drain_ms(s):
     s.ends(client, "reset", "drained")
 
 
+@row(timeouts={"drain_idle_ms": 1000}, backends=[A])
+def drain_idle_ms(s):
+    client = warm_one(s)
+    assert s.daemon.ctl("drain", A)["rules"][0]["close_idle_ms"] == 1000
+    s.ends(client, "closed", "drained")
+
+
 @row(timeouts={"keepalive_ms": 1000, "keepalive_interval_ms": 1000, "keepalive_probes": 2,
                "user_timeout_ms": 1000 * PATIENCE})
 def a_client_vanishes(s):
