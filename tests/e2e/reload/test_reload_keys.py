@@ -157,7 +157,7 @@ class Values:
             "tls.certificates[].ocsp": str(ca.ocsp(own)),
             "tls.ciphers": "ECDHE+AESGCM", "tls.groups": "P-256", "tls.alpn": ["h2", "http/1.1"],
             "tls.certificates[].names": [OTHER], "tls.dhparam": "auto",
-            "tls.session_lifetime_ms": 600000,
+            "tls.session_lifetime_ms": 600000, "timeouts.drain_idle_ms": "never",
             **{f"{block}.{end}_version": version for block in ("tls", "backend_tls")
                for end, version in (("min", "1.3"), ("max", "1.2"))},
             "backend_tls.ciphers": "ECDHE+AESGCM", "backend_tls.groups": "P-256",
