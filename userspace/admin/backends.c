@@ -39,7 +39,7 @@ static json_t *backends_json_of_drain(const struct lb_drains *drains, const stru
 						LB_FORECAST_UNKNOWN),
 			 "since_ms", (json_int_t)r.since_ms, "closed_idle", (json_int_t)r.closed,
 			 "cut", (json_int_t)r.cut, "sticky", r.sticky, "old_daemon",
-			 lb_backend_is_in_predecessor(b), "done", lb_drain_is_done(rule, b));
+			 lb_backend_in_predecessor(b), "done", lb_drain_is_done(rule, b));
 }
 
 static json_t *backends_json_of(const struct lb_drains *drains, const struct lb_rule *rule,

@@ -95,13 +95,16 @@ static bool set_has_arrived(const struct lb_target *t, enum lb_admin_state state
 	return state != LB_ADMIN_STATE_READY && !lb_target_flows(t);
 }
 
-/* Whether the previous daemon holds <t> up. `lbctl --wait` asks all old daemons itself. */
+/* Whether the previous daemon holds <t> up. `lbctl --wait` asks old daemons itself. */
 static bool set_awaits_predecessor(const struct setting *s, const struct lb_target *t)
 {
-	if (s->wanted->state == LB_ADMIN_STATE_READY || s->job->request.checked_ms)
+	enum lb_in_predecessor least =
+		s->job->request.checked_ms ? LB_IN_PREDECESSOR_YES : LB_IN_PREDECESSOR_MAYBE;
+
+	if (s->wanted->state == LB_ADMIN_STATE_READY)
 		return false;
 	for (uint32_t i = 0; i < t->count; i++)
-		if (lb_target_has(t, t->all[i]) && lb_backend_is_in_predecessor(t->all[i]))
+		if (lb_target_has(t, t->all[i]) && lb_backend_in_predecessor(t->all[i]) >= least)
 			return true;
 	return false;
 }

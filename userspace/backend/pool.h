@@ -191,7 +191,7 @@ struct lb_backend {
 	/* Data of service/drain while the backend drains, else NULL. Both are atomic. */
 	struct lb_drain *drain;
 	uint64_t drain_until_ms; /* when its flows are cut, lb_clock_ms(); 0: never */
-	bool in_predecessor;     /* atomic: the previous daemon may still have flows to it */
+	uint8_t in_predecessor;  /* atomic: enum lb_in_predecessor */
 	uint64_t kept_until_ms;  /* data of failover/absent; 0: that has no reference */
 	struct lb_causes causes;
 	struct lb_server_port server_port, check_port;
@@ -388,11 +388,15 @@ static inline uint64_t lb_backend_active(const struct lb_backend *b)
 	return nat ? active + __atomic_load_n(&nat->flows, __ATOMIC_RELAXED) : active;
 }
 
-/* Whether the previous daemon may still have flows to <b>. It tells only of those in the set. */
-static inline bool lb_backend_is_in_predecessor(const struct lb_backend *b)
+/* Whether the previous daemon has flows to a backend. An earlier version does not tell exactly. */
+enum lb_in_predecessor { LB_IN_PREDECESSOR_NO, LB_IN_PREDECESSOR_MAYBE, LB_IN_PREDECESSOR_YES };
+
+/* That daemon tells only of the backends in the set. Any thread. */
+static inline enum lb_in_predecessor lb_backend_in_predecessor(const struct lb_backend *b)
 {
-	return __atomic_load_n(&b->in_predecessor, __ATOMIC_RELAXED) &&
-	       !(__atomic_load_n(&b->out, __ATOMIC_RELAXED) & LB_BACKEND_LEFT);
+	if (__atomic_load_n(&b->out, __ATOMIC_RELAXED) & LB_BACKEND_LEFT)
+		return LB_IN_PREDECESSOR_NO;
+	return __atomic_load_n(&b->in_predecessor, __ATOMIC_RELAXED);
 }
 
 /* Raises the peak of <b> to <open> connections, if it is lower. Any thread. */

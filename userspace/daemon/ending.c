@@ -29,16 +29,25 @@
 
 /* Interval at which a drain checks whether all flows have ended. */
 #define DRAIN_STEP_MS 50
+/* The next daemon hears of ended flows so soon, because a drain there may wait for them. */
+#define TELL_SOON_MS 200
 /* How long a daemon stays after its last flow while lbctl waits for an answer. */
 #define ANSWERS_MS 2000
 /* How much longer than its own drain a stop waits for former daemons. */
 #define FORMER_MS 5000
 
-static void ending_notify_draining(struct lb_run *r, uint64_t *due_ms)
+/* What the next daemon and the service manager were told last, and when. */
+struct told {
+	uint64_t ms, flows;
+};
+
+static void ending_notify_draining(struct lb_run *r, struct told *last)
 {
-	if (lb_clock_ms() < *due_ms)
+	const struct told now = {lb_clock_ms(), lb_service_flows(r->service)};
+
+	if (now.ms < last->ms + (now.flows == last->flows ? LB_RUN_TELL_MS : TELL_SOON_MS))
 		return;
-	*due_ms = lb_clock_ms() + LB_RUN_TELL_MS;
+	*last = now;
 	lb_takeover_offer_tell(r->offer, lb_stop_deadline(r->service));
 	if (r->told)
 		lb_run_notify_stopping(0, "draining", lb_service_flows(r->service));
@@ -173,7 +182,8 @@ static bool ending_withdraws_or_drains(struct lb_service *s)
 static void ending_drain(struct lb_run *r)
 {
 	struct lb_service *service = r->service;
-	uint64_t tell_ms = 0, idle_ms = 0;
+	struct told last = {0};
+	uint64_t idle_ms = 0;
 	bool wanted, moving;
 	ino_t log = 0;
 
@@ -200,7 +210,7 @@ static void ending_drain(struct lb_run *r)
 			ending_follow_log(service, &log);
 			lb_acl_cut_follow(service);
 		}
-		ending_notify_draining(r, &tell_ms);
+		ending_notify_draining(r, &last);
 		if (r->before)
 			lb_run_poll_before(r);
 		wanted = ending_poll_offer(r);

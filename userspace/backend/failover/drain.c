@@ -308,7 +308,7 @@ bool lb_drain_is_done_here(const struct lb_rule *rule, const struct lb_backend *
 
 bool lb_drain_is_done(const struct lb_rule *rule, const struct lb_backend *b)
 {
-	return !lb_backend_is_in_predecessor(b) && lb_drain_is_done_here(rule, b);
+	return !lb_backend_in_predecessor(b) && lb_drain_is_done_here(rule, b);
 }
 
 static uint64_t drain_silence_ms(const struct lb_drain *drain)
@@ -368,7 +368,7 @@ static void drain_update(struct lb_drain *drain)
 				 __atomic_load_n(&drain->idle, __ATOMIC_RELAXED),
 				 drain_bytes_of(b));
 	if (drain->done || drain->over || flows || drain_has_sticky_clients(drain) ||
-	    lb_backend_is_in_predecessor(b))
+	    lb_backend_in_predecessor(b))
 		return;
 	drain->done = true;
 	if (drain->had)

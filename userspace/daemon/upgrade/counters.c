@@ -325,10 +325,11 @@ static void counters_note_flows(struct lb_pool *pool, const json_t *counts, bool
 			json_object_get(json_object_get(json_object_get(entry, "addresses"),
 							lb_server_addr_format(&all[i]->addr, addr)),
 					"flows");
+		uint8_t is = flows ? LB_IN_PREDECESSOR_YES : LB_IN_PREDECESSOR_MAYBE;
 
-		__atomic_store_n(&all[i]->in_predecessor,
-				 is_active && entry && (!flows || json_integer_value(flows)),
-				 __ATOMIC_RELAXED);
+		if (!is_active || !entry || (flows && !json_integer_value(flows)))
+			is = LB_IN_PREDECESSOR_NO;
+		__atomic_store_n(&all[i]->in_predecessor, is, __ATOMIC_RELAXED);
 	}
 	lb_pool_snapshot_free(&all, count);
 }
