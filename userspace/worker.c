@@ -62,12 +62,12 @@ static int worker_open_kernel(struct lb_worker *w)
 	return 0;
 }
 
-static bool worker_admit(struct lb_account *a, uint32_t rule_hash, int fd,
+static bool worker_admit(struct lb_account *a, uint32_t rule_index, int fd,
 			 const struct lb_addr *client)
 {
 	struct lb_worker *w = lb_container_of(a, struct lb_worker, env.account);
 
-	return lb_listeners_admit(&w->listeners, rule_hash, fd, client);
+	return lb_listeners_admit(&w->listeners, rule_index, fd, client);
 }
 
 /* Opens the flow table for the worker's shard of the flows without a session, if it has one. */

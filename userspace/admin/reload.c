@@ -34,12 +34,13 @@ static void reload_refuse(struct lb_admin_job *job, const char *what, const char
 }
 
 static void reload_answer(struct lb_admin_job *job, bool applied, uint64_t generation,
-			  const char *changes)
+			  const char *changes, json_t *facts)
 {
 	json_t *head = json_pack("{s:b,s:I,s:s%}", "applied", applied, "generation",
 				 (json_int_t)generation, "changes", changes, strlen(changes));
 	json_t *status = lb_changes_status(job->opts->service);
 
+	(void)json_object_update(head, facts);
 	/* Otherwise "no changes" would suggest that the daemon runs by the file alone. */
 	if (json_integer_value(json_object_get(status, "count")))
 		(void)lb_admin_warn(head, "some backends differ from the file, because lbctl has "
@@ -74,7 +75,7 @@ static void reload_on_look(struct lb_admin_job *job)
 	if (!job->client)
 		lb_admin_job_end(job);
 	else if (ended >= w->number && now.results >> (ended - w->number) & 1)
-		reload_answer(job, true, now.generation, w->findings ?: "");
+		reload_answer(job, true, now.generation, w->findings ?: "", w->facts);
 	else if (ended >= w->number)
 		reload_refuse_reload(job, now.why, w->findings ?: "");
 	else if (lb_service_is_draining(job->opts->service) || (late && now.begun < w->number))
@@ -103,7 +104,7 @@ static void reload_ask_main(struct lb_admin_job *job)
  * Writes to *ret what would change, or what is wrong. Returns 0, or -errno when the file would be
  * refused.
  */
-static int reload_explain(struct lb_admin_job *job, char **ret)
+static int reload_explain(struct lb_admin_job *job, char **ret, json_t *facts)
 {
 	size_t size = 0;
 	FILE *out = open_memstream(ret, &size);
@@ -111,14 +112,15 @@ static int reload_explain(struct lb_admin_job *job, char **ret)
 
 	if (!out)
 		return -ENOMEM;
-	err = lb_apply_explain(job->opts->service, lb_service_path(job->opts->service), out);
+	err = lb_apply_explain(job->opts->service, lb_service_path(job->opts->service), out, facts);
 	return fclose(out) || !*ret ? -ENOMEM : err;
 }
 
 static void reload_answer_dry_run(struct lb_admin_job *job)
 {
 	LB_AUTO_FREE char *changes = NULL;
-	int err = reload_explain(job, &changes);
+	json_auto_t *facts = json_object();
+	int err = reload_explain(job, &changes, facts);
 
 	if (!changes)
 		lb_admin_job_refuse(job, "out of memory");
@@ -126,7 +128,7 @@ static void reload_answer_dry_run(struct lb_admin_job *job)
 		reload_refuse(job, "it would not come into force", changes);
 	else
 		reload_answer(job, false, lb_service_reloads(job->opts->service).generation,
-			      changes);
+			      changes, facts);
 }
 
 void lb_admin_answer_reload(struct lb_admin_job *job)

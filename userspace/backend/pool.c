@@ -105,7 +105,15 @@ static bool pool_entry_put(struct lb_pool_entry *e)
 	return true;
 }
 
-static void pool_entry_let_go(struct lb_pool_entry *e)
+struct lb_pool_entry *lb_pool_hold_entry(struct lb_pool_entry *e)
+{
+	pthread_mutex_lock(&e->pool->lock);
+	e->holders++;
+	pthread_mutex_unlock(&e->pool->lock);
+	return e;
+}
+
+void lb_pool_put_entry(struct lb_pool_entry *e)
 {
 	struct lb_pool *pool = e->pool;
 	bool last;
@@ -125,7 +133,7 @@ void lb_pool_remove_entry(struct lb_pool_entry *entry)
 	lb_list_remove(&entry->node);
 	entry->row = NO_ROW;
 	pthread_mutex_unlock(&pool->lock);
-	pool_entry_let_go(entry);
+	lb_pool_put_entry(entry);
 }
 
 /* --- backends --------------------------------------------------------------------------------- */
@@ -286,23 +294,41 @@ void lb_pool_settle(struct lb_pool_entry *entry, const struct lb_rule_config *ru
 	pthread_mutex_unlock(&pool->lock);
 }
 
-struct lb_pool_entry *lb_pool_find_removed(struct lb_pool *pool,
-					   const struct lb_backend_config *config)
+/* Under the lock. The backends of a retired rule are still in the set. */
+static struct lb_pool_entry *pool_find_removed(struct lb_pool *pool,
+					       const struct lb_backend_config *config)
 {
-	struct lb_pool_entry *found = NULL;
-
-	pthread_mutex_lock(&pool->lock);
+	for (uint32_t i = 0; lb_list_empty(&pool->entries) && i < pool->count; i++)
+		if (lb_pool_entry_is(pool->backends[i]->entry, config))
+			return pool->backends[i]->entry;
 	lb_list_for_each (node, &pool->left) {
 		struct lb_pool_entry *e = pool_backend_of(node)->entry;
 
-		if (lb_list_empty(&e->node) && lb_pool_entry_is(e, config)) {
-			e->holders++;
-			found = e;
-			break;
-		}
+		if (lb_list_empty(&e->node) && lb_pool_entry_is(e, config))
+			return e;
 	}
+	return NULL;
+}
+
+struct lb_pool_entry *lb_pool_find_removed(struct lb_pool *pool,
+					   const struct lb_backend_config *config)
+{
+	struct lb_pool_entry *found;
+
+	pthread_mutex_lock(&pool->lock);
+	found = pool_find_removed(pool, config);
+	if (found)
+		found->holders++;
 	pthread_mutex_unlock(&pool->lock);
 	return found;
+}
+
+/* Under the lock. */
+static void pool_reset_backend(struct lb_backend *b, const struct lb_rule_config *rule)
+{
+	b->weight = b->whole_weight = lb_backend_whole_weight(b, b->entry->whole_weight);
+	pool_set_first_state(b, rule, b->out & LB_BACKEND_LEFT);
+	lb_causes_follow(b);
 }
 
 void lb_pool_reset_entry(struct lb_pool_entry *entry, const struct lb_rule_config *rule)
@@ -312,15 +338,12 @@ void lb_pool_reset_entry(struct lb_pool_entry *entry, const struct lb_rule_confi
 	pthread_mutex_lock(&pool->lock);
 	entry->out = entry->config.drain ? LB_BACKEND_DRAINS : 0;
 	entry->whole_weight = entry->config.weight * LB_WEIGHT_UNIT;
-	lb_list_for_each (node, &pool->left) {
-		struct lb_backend *b = pool_backend_of(node);
-
-		if (b->entry != entry)
-			continue;
-		b->weight = b->whole_weight = lb_backend_whole_weight(b, entry->whole_weight);
-		pool_set_first_state(b, rule, LB_BACKEND_LEFT);
-		lb_causes_follow(b);
-	}
+	for (uint32_t i = 0; i < pool->count; i++)
+		if (pool->backends[i]->entry == entry)
+			pool_reset_backend(pool->backends[i], rule);
+	lb_list_for_each (node, &pool->left)
+		if (pool_backend_of(node)->entry == entry)
+			pool_reset_backend(pool_backend_of(node), rule);
 	pthread_mutex_unlock(&pool->lock);
 }
 
@@ -368,7 +391,7 @@ static void pool_backend_free(struct lb_backend *b)
 
 void lb_pool_free_backend(struct lb_backend *b)
 {
-	pool_entry_let_go(b->entry);
+	lb_pool_put_entry(b->entry);
 	pool_backend_free(b);
 }
 
@@ -420,7 +443,7 @@ void lb_pool_free(struct lb_pool **pp)
 		struct lb_backend *b = pool_backend_of(pool->left.next);
 
 		lb_list_remove(&b->node);
-		pool_entry_let_go(b->entry);
+		lb_pool_put_entry(b->entry);
 		pool_backend_free(b);
 	}
 	while (!lb_list_empty(&pool->entries)) {
@@ -609,7 +632,7 @@ static struct lb_backend *pool_make_left(struct lb_pool *pool, const struct lb_r
 		lb_list_append(&pool->left, &b->node);
 		pthread_mutex_unlock(&pool->lock);
 	}
-	pool_entry_let_go(entry);
+	lb_pool_put_entry(entry);
 	return b;
 }
 
@@ -638,6 +661,20 @@ struct lb_backend *lb_pool_adopt(struct lb_pool *pool, const struct lb_rule_conf
 		return pool_make_left(pool, rule, lb_server_addr_format(&portless, text),
 				      &portless);
 	return pool_make_left(pool, rule, name, addr);
+}
+
+bool lb_pool_has(struct lb_pool *pool, const struct lb_addr *addr)
+{
+	struct lb_addr portless = *addr;
+	bool has = false;
+
+	lb_addr_set_port(&portless, 0);
+	pthread_mutex_lock(&pool->lock);
+	for (uint32_t i = 0; i < pool->count && !has; i++)
+		has = lb_addr_equal(&pool->backends[i]->addr, addr) ||
+		      lb_addr_equal(&pool->backends[i]->addr, &portless);
+	pthread_mutex_unlock(&pool->lock);
+	return has;
 }
 
 bool lb_pool_is_unused(struct lb_pool *pool)
@@ -754,7 +791,7 @@ void lb_pool_read_counts(const struct lb_backend *b, struct lb_backend_counts *r
 void lb_pool_rows_free(struct lb_pool_row **rows, uint32_t count)
 {
 	for (uint32_t i = 0; *rows && i < count; i++)
-		pool_entry_let_go((*rows)[i].entry);
+		lb_pool_put_entry((*rows)[i].entry);
 	free(*rows);
 	*rows = NULL;
 }

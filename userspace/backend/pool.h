@@ -206,9 +206,10 @@ struct lb_pool {
 	/* Under the lock. */
 	struct lb_backend **backends; /* the set; freed with the pool */
 	uint32_t count;
-	struct lb_list left;    /* struct lb_backend: not in the set, but still referenced */
-	struct lb_list entries; /* struct lb_pool_entry, in the order of lb.yaml */
-	bool keeps_clients;     /* atomic: an entry has `source: client` */
+	struct lb_list left;        /* struct lb_backend: not in the set, but still referenced */
+	struct lb_list entries;     /* struct lb_pool_entry, in the order of lb.yaml */
+	struct lb_dropped *dropped; /* data of failover/dropped */
+	bool keeps_clients;         /* atomic: an entry has `source: client` */
 	/* Atomic, for tcp/sockets/segments.h: (valid until, ms) << 16 | MSS of clients; 0: none. */
 	uint64_t lowered_mss;
 	/* Clients that any of its backends has answered at their own address; [1]: IPv6. */
@@ -231,10 +232,15 @@ int lb_pool_new_entry(struct lb_pool *pool, const struct lb_backend_config *conf
  */
 struct lb_pool_entry *lb_pool_find_removed(struct lb_pool *pool,
 					   const struct lb_backend_config *config);
-/* Makes such an entry and its backends forget what an operator or health checks have set. */
+/* Takes a reference to <entry>, and returns it. */
+struct lb_pool_entry *lb_pool_hold_entry(struct lb_pool_entry *entry);
+void lb_pool_put_entry(struct lb_pool_entry *entry);
+/* Makes a removed entry and its backends forget what an operator or health checks have set. */
 void lb_pool_reset_entry(struct lb_pool_entry *entry, const struct lb_rule_config *rule);
 /* Whether <entry> is the backend that <config> describes, apart from what a reload can change. */
 bool lb_pool_entry_is(const struct lb_pool_entry *entry, const struct lb_backend_config *config);
+/* Whether a backend in the set has the server at <addr>. */
+bool lb_pool_has(struct lb_pool *pool, const struct lb_addr *addr);
 /* Adds <entry> to the list of configured entries. */
 void lb_pool_list_entry(struct lb_pool_entry *entry);
 /*

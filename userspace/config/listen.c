@@ -30,6 +30,14 @@ bool lb_config_listen_has(const struct lb_listen_config *l, const struct lb_addr
 	return lb_addr_overlap(&l->addr, &at_first);
 }
 
+bool lb_config_serves_address(const struct lb_rule_config *rule, const struct lb_addr *addr)
+{
+	for (size_t i = 0; i < rule->listen_on_count; i++)
+		if (lb_config_listen_has(&rule->listen_on[i], addr))
+			return true;
+	return false;
+}
+
 static size_t listen_count(const struct lb_rule_config *rule)
 {
 	size_t n = 0;

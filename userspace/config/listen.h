@@ -24,6 +24,8 @@ const char *lb_config_listen_format(const struct lb_listen_config *l, char buf[L
 
 /* Whether a packet to <addr> is one for the address and ports of <l>. */
 bool lb_config_listen_has(const struct lb_listen_config *l, const struct lb_addr *addr);
+/* The same for any address of <rule>. */
+bool lb_config_serves_address(const struct lb_rule_config *rule, const struct lb_addr *addr);
 /* Whether <rule> has wide ranges. */
 bool lb_config_listens_wide(const struct lb_rule_config *rule);
 /* Whether rule->listen_on[i] is one. */

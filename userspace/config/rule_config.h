@@ -638,6 +638,7 @@ struct lb_rule_config {
 	enum lb_why obstacle[LB_CARRIER_MAX_];
 	/* The rule whose SNI route this is; NULL: this is a rule itself. */
 	const struct lb_rule_config *of;
+	const struct lb_sni_config *written; /* an SNI route as it is in <of>; NULL for a rule */
 	/* An SNI route's first name without a wildcard. NULL if it has none, and for a rule. */
 	const char *server_name;
 	/* A route uses the block of its rule, and so the rule's context. */

@@ -295,6 +295,7 @@ static int routes_derive(struct lb_rule_config *route, const struct lb_rule_conf
 	route->has_rule_queue = false;
 	route->rate_limit = (struct lb_rate_limit_config){0};
 	route->bandwidth_limit = (struct lb_bandwidth_limit_config){0};
+	route->written = sni;
 	route->name = lb_config_sni_route_title(rule, sni);
 	return route->name ? 0 : -ENOMEM;
 }

@@ -106,6 +106,7 @@ static int start_build_rules(struct start *start)
 		struct lb_sticky *sticky = NULL;
 
 		s->rules[i].config = listed;
+		s->rules[i].former_name = lb_renames_before(&s->renames, listed->name);
 		s->rules[i].index = (uint32_t)i;
 		s->rules[i].secrets = s->secrets;
 		s->rules[i].id = ++s->last_id;

@@ -206,6 +206,7 @@ void lb_stop_free(struct lb_service **ps)
 	lb_config_ref_put(&s->source);
 	lb_edit_queue_free(&s->edit_queue);
 	lb_config_free(&s->edited);
+	lb_renames_fini(&s->renames);
 	pthread_mutex_destroy(&s->lock);
 	free(s);
 }

@@ -29,6 +29,7 @@ enum lb_flow_change {
 	LB_FLOW_NEW_CLIENT_LIMIT = 1 << 2, /* the rule had no `client_connection_limit` */
 	LB_FLOW_NEW_RULES = 1 << 3,        /* any rule, listener or backend may be another one */
 	LB_FLOW_NODE_LEAVES = 1 << 4,      /* only the kernel's flows can go on at another node */
+	LB_FLOW_NEW_NAMES = 1 << 5,        /* a rule or SNI route was added or renamed */
 };
 
 /* The flow that is being visited. */

@@ -26,7 +26,7 @@ struct lb_tls_secrets;
 
 /*
  * A rule in service, shared by all workers. A reload may replace <config> at any time by another
- * configuration with the same name: readers keep no pointer into it beyond the current event-loop
+ * one, even with another name: readers keep no pointer into it beyond the current event-loop
  * iteration. Each use of <config> loads it again, so keep it in a variable where keys must agree.
  *
  * Workers that search the array of rules read the members before <id> in unused elements too.
@@ -50,6 +50,8 @@ struct lb_rule {
 	 * counted, limited and admitted as flows of the rule <of>.
 	 */
 	const struct lb_rule *of;
+	/* Its name in the daemon before this one; borrowed, never changed. NULL: it had none. */
+	const char *former_name;
 	struct lb_pool *pool;
 	struct lb_select *select;
 	struct lb_rule_limit *limit; /* counts its connections; an SNI route has that of its rule */
@@ -147,16 +149,6 @@ static inline void lb_rule_recovered(const struct lb_rule *rule, struct lb_backe
 static inline bool lb_rule_is_visible(const struct lb_rule *rule)
 {
 	return !rule->hidden && rule->config;
-}
-
-/* Finds the one of <rules> whose name has <hash>, as the kernel's entries know it. NULL: none. */
-static inline const struct lb_rule *lb_rule_find_by_hash(const struct lb_rule *rules, size_t count,
-							 uint32_t hash)
-{
-	for (size_t i = 0; i < count; i++)
-		if (lb_rule_is_visible(&rules[i]) && lb_hash_name(rules[i].config->name) == hash)
-			return &rules[i];
-	return NULL;
 }
 
 /*

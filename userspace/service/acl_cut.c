@@ -78,6 +78,16 @@ static bool acl_cut_is_published(const struct lb_service *s, size_t i)
 	return acl_cut_is_wanted(&s->rules[i]) && !s->states[i].gone_ms;
 }
 
+/* Old daemons know <rule> by the name that it had there. */
+static void acl_cut_write_rule(const struct lb_service *s, const struct lb_rule *rule, FILE *out)
+{
+	struct lb_rule_config known = *rule->config;
+
+	known.name = (char *)(rule->former_name ?: lb_renames_before(&s->renames, known.name));
+	if (known.name)
+		lb_acl_file_write(out, &known);
+}
+
 static int acl_cut_write(const struct lb_service *s)
 {
 	FILE *out = acl_cut_open(s, FRESH, O_WRONLY | O_CREAT | O_TRUNC);
@@ -88,7 +98,7 @@ static int acl_cut_write(const struct lb_service *s)
 		return -errno;
 	for (size_t i = 0; i < s->rules_count; i++)
 		if (acl_cut_is_published(s, i))
-			lb_acl_file_write(out, s->rules[i].config);
+			acl_cut_write_rule(s, &s->rules[i], out);
 	failed = ferror(out);
 	if (fclose(out) || failed || renameat(dir, FRESH, dir, LB_ACL_FILE))
 		return errno ? -errno : -EIO;

@@ -41,7 +41,8 @@ struct lb_bans {
 	struct lb_ban_maps copies[LB_BANS_COPIES];
 	uint64_t next_end_ms;        /* no ban ends earlier */
 	struct lb_ban_list *updates; /* the bans that have changed since an offer; NULL: unknown */
-	bool in_transit;             /* atomic */
+	struct lb_ban_list *renamed[2]; /* during a rename: its bans with old and new names */
+	bool in_transit;                /* atomic */
 	struct lb_thread thread;
 	struct lb_timer timer, save;
 	bool unsaved; /* atomic: <save> runs, or is about to */
@@ -155,6 +156,7 @@ struct removal {
 	const char *rule;  /* NULL: any */
 	const char *owner; /* NULL: any; "": none */
 	uint64_t by_ms;
+	struct lb_ban_list *only; /* just those that it has; NULL: any */
 	struct lb_ban_list *kept;
 	uint64_t next_end_ms; /* of those that stay */
 };
@@ -164,6 +166,7 @@ static bool bans_goes(void *arg, const struct lb_ban *ban)
 	struct removal *r = arg;
 	bool goes = ban->until_ms <= r->by_ms && bans_is_for(ban, r->rule) &&
 		    (!r->owner || !strcmp(r->owner, ban->by ?: "")) &&
+		    (!r->only || lb_ban_list_has(r->only, ban)) &&
 		    !(r->kept && lb_ban_list_has(r->kept, ban));
 
 	if (goes)
@@ -249,6 +252,69 @@ size_t lb_bans_unban(struct lb_service *s, const struct lb_prefix *prefix, const
 size_t lb_bans_lift(struct lb_service *s, const struct lb_prefix *prefix, const char *rule)
 {
 	return lb_bans_unban(s, prefix, rule, "");
+}
+
+/* --- renamed rules ---------------------------------------------------------------------------- */
+
+struct renaming {
+	struct lb_bans *b;
+	const struct lb_renames *renames;
+	int err;
+};
+
+static bool bans_note_renamed(void *arg, const struct lb_ban *ban)
+{
+	struct renaming *r = arg;
+	struct lb_ban moved = *ban;
+
+	moved.rule = ban->rule ? lb_renames_now(r->renames, ban->rule) : NULL;
+	if (moved.rule && moved.rule != ban->rule &&
+	    (lb_ban_list_put(r->b->renamed[0], ban) < 0 ||
+	     lb_ban_list_put(r->b->renamed[1], &moved) < 0))
+		r->err = -ENOMEM;
+	return !r->err;
+}
+
+static bool bans_put_renamed(void *arg, const struct lb_ban *ban)
+{
+	struct renaming *r = arg;
+	int put = bans_put(r->b, ban);
+
+	r->err = MIN(put, 0);
+	return !r->err;
+}
+
+void lb_bans_begin_rename(struct lb_service *s, const struct lb_renames *renames)
+{
+	struct renaming r = {.b = s->bans, .renames = renames};
+	struct lb_bans *b = s->bans;
+
+	if (!renames->now)
+		return;
+	pthread_mutex_lock(&b->lock);
+	r.err = lb_ban_list_new(&b->renamed[0]) ?: lb_ban_list_new(&b->renamed[1]);
+	if (!r.err)
+		lb_ban_list_each(b->list, bans_note_renamed, &r);
+	if (!r.err)
+		lb_ban_list_each(b->renamed[1], bans_put_renamed, &r);
+	pthread_mutex_unlock(&b->lock);
+	if (!r.err)
+		return;
+	lb_warn("reload: some bans stay with the old names of their rules: %s", strerror(-r.err));
+	lb_ban_list_free(&b->renamed[0]);
+}
+
+void lb_bans_end_rename(struct lb_service *s)
+{
+	struct lb_bans *b = s->bans;
+
+	if (b->renamed[0])
+		bans_remove(NULL, (struct removal){.b = b,
+						   .by_ms = LB_BAN_FOREVER,
+						   .only = b->renamed[0],
+						   .kept = b->renamed[1]});
+	lb_ban_list_free(&b->renamed[0]);
+	lb_ban_list_free(&b->renamed[1]);
 }
 
 /* --- saving ----------------------------------------------------------------------------------- */

@@ -13,6 +13,7 @@
 #include "rule/limits/ban_list.h"
 
 struct lb_object;
+struct lb_renames;
 struct lb_service;
 
 /* The list, for reading. */
@@ -59,6 +60,12 @@ int lb_bans_import(struct lb_service *s, const json_t *bans);
 
 /* Makes the bans hold in a new rule with <name>, before it gets clients. */
 void lb_bans_cover_rule(struct lb_service *s, struct lb_rule *rule, const char *name);
+/*
+ * These two move the bans of renamed rules, before and after the rules get their new names. In
+ * between a ban holds under both names, so no banned client slips through. Main thread.
+ */
+void lb_bans_begin_rename(struct lb_service *s, const struct lb_renames *renames);
+void lb_bans_end_rename(struct lb_service *s);
 
 enum lb_bans_copy { LB_BANS_OF_FORWARDING, LB_BANS_OF_ADMISSION, LB_BANS_COPIES };
 

@@ -269,6 +269,23 @@ static int changes_find_path(struct lb_saved_changes *c, const char *configured,
 	return 0;
 }
 
+/*
+ * Gives all that <root> has saved the present names of the rules. Without outlines that can be
+ * read, the rules are known by their names alone. Returns 0 or -ENOMEM.
+ */
+static int changes_follow_renames(struct lb_service *s, json_t *root)
+{
+	const char *key;
+	json_t *value;
+
+	if (lb_renames_since(&s->renames, json_object_get(root, "outlines"), s->config) == -ENOMEM)
+		return -ENOMEM;
+	json_object_foreach (s->renames.now, key, value)
+		lb_info("rule %s: renamed from %s", json_string_value(value), key);
+	lb_renames_apply(&s->renames, root);
+	return 0;
+}
+
 static bool changes_save_unasked(void *service);
 
 int lb_changes_open(struct lb_service *s, const char *socket, json_t *told)
@@ -292,6 +309,8 @@ int lb_changes_open(struct lb_service *s, const char *socket, json_t *told)
 	/* In a takeover the file may be out of date, so only the previous daemon's word counts. */
 	root = c->pending = lb_service_state(s).role == LB_ROLE_TAKING_OVER ? json_incref(told)
 									    : changes_read(c);
+	if (changes_follow_renames(s, c->pending))
+		return -ENOMEM;
 	fault = root ? changes_check(root, &edits) : NULL;
 	if (fault)
 		lb_changes_refuse(c, "the backends that lbctl has added or removed", fault);
@@ -330,12 +349,15 @@ static json_t *changes_gather(struct lb_service *s)
 			 "overrides", lb_overrides_list(s->backends));
 }
 
+static const char *changes_word(const json_t *item, const char *key)
+{
+	return json_string_value(json_object_get(item, key));
+}
+
 static void changes_keep_rule(json_t *list, const char *rule)
 {
 	for (size_t i = json_array_size(list); i-- > 0;)
-		if (!lb_rule_name_is_within(
-			    json_string_value(json_object_get(json_array_get(list, i), "rule")),
-			    rule))
+		if (!lb_rule_name_is_within(changes_word(json_array_get(list, i), "rule"), rule))
 			(void)json_array_remove(list, i);
 }
 
@@ -348,6 +370,35 @@ json_t *lb_changes_list(struct lb_service *s, const char *rule)
 	(void)json_object_del(root, "version");
 	(void)json_object_set_new(root, "bans", json_integer((json_int_t)lb_bans_count(s, rule)));
 	return root;
+}
+
+/* Adds the outlines of all rules to <root>, or of those that are keys of <only>. 0 or -ENOMEM. */
+static int changes_add_outlines(struct lb_service *s, json_t *root, const json_t *only)
+{
+	json_t *outlines;
+
+	lb_service_hold(s);
+	outlines = lb_outlines_write(s->config, only);
+	lb_service_let_go(s);
+	return json_object_set_new(root, "outlines", outlines) ? -ENOMEM : 0;
+}
+
+/* Adds the outlines of the rules that the changes in <root> name. Returns 0 or -ENOMEM. */
+static int changes_outline_named(struct lb_service *s, json_t *root)
+{
+	json_auto_t *named = json_object();
+	const char *key;
+	json_t *list;
+
+	json_object_foreach (root, key, list) {
+		for (size_t i = 0; i < json_array_size(list); i++) {
+			const char *rule = changes_word(json_array_get(list, i), "rule");
+
+			if (rule && json_object_set_new(named, rule, json_true()))
+				return -ENOMEM;
+		}
+	}
+	return json_object_size(named) ? changes_add_outlines(s, root, named) : 0;
 }
 
 /* Writes <root>, or removes the file if that has no changes. c->saving is held. */
@@ -384,7 +435,7 @@ static bool changes_store(struct lb_service *s, json_t *root, char problem[LB_CH
 
 	if (c->path && !lb_service_successor(s))
 		err = root ? lb_parts_save(s, &(struct lb_parcel){LB_AT_FILE, root})
-				      ?: changes_write(c, root)
+				      ?: changes_outline_named(s, root) ?: changes_write(c, root)
 			   : -ENOMEM;
 	if (err)
 		(void)snprintf(problem, LB_CHANGES_PROBLEM_MAX,
@@ -464,11 +515,6 @@ bool lb_changes_save(struct lb_service *s, char problem[LB_CHANGES_PROBLEM_MAX])
 	return changes_save(s, problem);
 }
 
-static const char *changes_word(const json_t *item, const char *key)
-{
-	return json_string_value(json_object_get(item, key));
-}
-
 /*
  * Names the overrides of <before> whose backend is gone. A backend of its name may be in service.
  */
@@ -497,9 +543,39 @@ static void changes_tell_lost(const struct lb_service *s, const json_t *before, 
 	}
 }
 
-void lb_changes_reloaded(struct lb_service *s, FILE *out)
+static bool changes_has_backend(const json_t *list, const json_t *like)
 {
-	json_auto_t *before = NULL;
+	for (size_t i = 0; i < json_array_size(list); i++) {
+		const json_t *item = json_array_get(list, i);
+
+		if (!strcmp(changes_word(item, "backend"), changes_word(like, "backend")) &&
+		    !strcmp(changes_word(item, "rule"), changes_word(like, "rule")))
+			return true;
+	}
+	return false;
+}
+
+/* Names the overrides of <now> that were not in force <before>: their backends have returned. */
+static void changes_tell_returned(const json_t *before, const json_t *now, FILE *out)
+{
+	for (size_t i = json_equal(before, now) ? 0 : json_array_size(now); i-- > 0;) {
+		const json_t *item = json_array_get(now, i);
+		char text[LB_CHANGES_PROBLEM_MAX];
+
+		if (changes_has_backend(before, item))
+			continue;
+		(void)snprintf(text, sizeof(text),
+			       "rule %s: backend %s is back with what lbctl had set for it",
+			       changes_word(item, "rule"),
+			       changes_word(item, "name") ?: changes_word(item, "backend"));
+		lb_info("%s", text);
+		fprintf(out, "%s\n", text);
+	}
+}
+
+void lb_changes_reloaded(struct lb_service *s, const struct lb_renames *renames, FILE *out)
+{
+	json_auto_t *now = lb_overrides_list(s->backends), *before = NULL;
 	char problem[LB_CHANGES_PROBLEM_MAX];
 	size_t count;
 
@@ -507,9 +583,13 @@ void lb_changes_reloaded(struct lb_service *s, FILE *out)
 	count = s->changes->count;
 	before = LB_TAKE_PTR(s->changes->overrides);
 	pthread_mutex_unlock(&s->changes->lock);
+	lb_renames_apply(renames, before);
 	changes_tell_lost(s, before, out);
-	if (count)
+	changes_tell_returned(before, now, out);
+	if (count || json_array_size(now) || s->config->edits.count)
 		(void)changes_save(s, problem);
+	else
+		lb_changes_save_soon(s->changes); /* bans and health have outlines too */
 }
 
 json_t *lb_changes_status(struct lb_service *s)
@@ -553,7 +633,9 @@ void lb_changes_mark(struct lb_service *s)
 static int changes_part_save(struct lb_service *s, const struct lb_parcel *p)
 {
 	if (p->at == LB_AT_OFFER)
-		return json_object_update_new(p->json, changes_gather(s)) ? -ENOMEM : 0;
+		return json_object_update_new(p->json, changes_gather(s))
+			       ? -ENOMEM
+			       : changes_add_outlines(s, p->json, NULL);
 	return lb_parcel_put(p, "changes", changes_gather(s));
 }
 

@@ -7,6 +7,7 @@
  *   edits      backends that were added or removed (config/edits.h)
  *   overrides  drains, disables and weights (failover/override_list.h)
  *   bans       see service/bans.h; any part may add such an array at LB_AT_FILE
+ *   outlines   of the rules that these name, to know them under another name (service/outline.h)
  *
  * Main thread, if nothing else is said.
  */
@@ -20,16 +21,17 @@
 #define LB_CHANGES_VERSION     1
 #define LB_CHANGES_PROBLEM_MAX 512
 
+struct lb_renames;
 struct lb_saved_changes;
 struct lb_service;
 
 /* --- the start -------------------------------------------------------------------------------- */
 
 /*
- * Sets s->changes, and replaces the configuration of <s> by one with the edits of the previous
- * daemon or of the state file. A damaged file is reported and left out, so only a shortage can fail
- * this. <socket> is the path of the admin socket; NULL: there is none. <told> has the changes of
- * the previous daemon; NULL: it is too old for that.
+ * Sets s->changes and s->renames, and replaces the configuration of <s> by one with the edits of
+ * the previous daemon or of the state file. A damaged file is reported and left out, so only a
+ * shortage can fail this. <socket> is the path of the admin socket; NULL: there is none. <told> has
+ * the changes of the previous daemon; NULL: it is too old for that.
  */
 int lb_changes_open(struct lb_service *s, const char *socket, json_t *told);
 
@@ -57,8 +59,9 @@ json_t *lb_changes_status(struct lb_service *s);
 /* --- the main loop ---------------------------------------------------------------------------- */
 
 /*
- * Saves the changes after a reload, and names the overrides that it has ended in the log and <out>.
+ * Saves the changes after a reload with <renames>. Names the overrides that it has ended or brought
+ * back, in the log and <out>.
  */
-void lb_changes_reloaded(struct lb_service *s, FILE *out);
+void lb_changes_reloaded(struct lb_service *s, const struct lb_renames *renames, FILE *out);
 
 #endif

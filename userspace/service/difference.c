@@ -12,7 +12,6 @@
 
 #include "backend/balance/method.h"
 #include "base/cleanup.h"
-#include "base/name_index.h"
 #include "base/plural.h"
 #include "config/hidden.h"
 #include "config/probe.h"
@@ -37,6 +36,7 @@ struct walk {
 	lb_difference_fn tell;
 	void *arg;
 	const struct lb_config *was, *is;
+	const struct lb_kinship *rules;
 	enum lb_difference_kind kind;
 	const char *rule;
 	bool by_order; /* the order of the rule's backends matters to its balancing method */
@@ -295,13 +295,21 @@ static bool difference_is_by_order(const struct lb_rule_config *rule)
 
 /* --- SNI routes ------------------------------------------------------------------------------- */
 
-static const struct lb_sni_config *difference_find_sni_route(const struct lb_rule_config *rule,
-							     const char *name)
+/* Returns the outline of the first route of <rule>, which is in the new configuration. */
+static const struct lb_outline *difference_first_route(const struct walk *w,
+						       const struct lb_outline *rule)
 {
-	for (size_t i = 0; i < rule->sni_count; i++)
-		if (!strcmp(lb_config_sni_route_name(&rule->sni[i]), name))
-			return &rule->sni[i];
-	return NULL;
+	const struct lb_outline *o = w->rules->is.all + w->is->rules_count;
+
+	for (const struct lb_outline *earlier = w->rules->is.all; earlier < rule; earlier++)
+		o += earlier->config->sni_count;
+	return o;
+}
+
+/* Returns the route in force that <is> continues; NULL: it is new, or returns. */
+static const struct lb_sni_config *difference_route_before(const struct lb_outline *is)
+{
+	return is->same && !is->same->retired ? is->same->config->written : NULL;
 }
 
 /* Compares the settings in effect of two SNI routes, which are written as rules. */
@@ -353,26 +361,25 @@ static void difference_walk_sni_route(struct walk *w, const struct lb_rule_confi
 		difference_walk_settings(w, path, &before, &after);
 }
 
-/* Whether the SNI routes that are in both configurations have the same order in both. */
-static bool difference_is_in_order(const struct lb_rule_config *was,
-				   const struct lb_rule_config *is)
+/* Whether those of <count> routes that are in both configurations have the same order in both. */
+static bool difference_is_in_order(const struct lb_outline *routes, size_t count)
 {
-	const struct lb_sni_config *last = was->sni;
+	const struct lb_sni_config *last = NULL;
 
-	for (size_t i = 0; i < is->sni_count; i++) {
-		const struct lb_sni_config *found =
-			difference_find_sni_route(was, lb_config_sni_route_name(&is->sni[i]));
+	for (size_t i = 0; i < count; i++) {
+		const struct lb_sni_config *found = difference_route_before(&routes[i]);
 
-		if (found && found < last)
+		if (found && last && found < last)
 			return false;
 		last = found ? found : last;
 	}
 	return true;
 }
 
-static void difference_walk_sni(struct walk *w, const struct lb_rule_config *was,
-				const struct lb_rule_config *is)
+static void difference_walk_sni(struct walk *w, const struct lb_outline *rule)
 {
+	const struct lb_rule_config *was = rule->same->config, *is = rule->config;
+	const struct lb_outline *routes = is->sni_count ? difference_first_route(w, rule) : NULL;
 	const char *old_key = lb_config_routes_key(was), *key = lb_config_routes_key(is);
 
 	if (was->sni_count && is->sni_count && strcmp(old_key, key) != 0)
@@ -381,22 +388,21 @@ static void difference_walk_sni(struct walk *w, const struct lb_rule_config *was
 						? "the first route that matches wins now"
 						: "the most specific name wins now");
 	for (size_t i = 0; i < was->sni_count; i++) {
-		const char *name = lb_config_sni_route_name(&was->sni[i]);
-		const struct lb_sni_config *now = difference_find_sni_route(is, name);
+		size_t now = 0;
 
-		if (now)
-			difference_walk_sni_route(w, was, &was->sni[i], is, now);
+		while (now < is->sni_count && difference_route_before(&routes[now]) != &was->sni[i])
+			now++;
+		if (now < is->sni_count)
+			difference_walk_sni_route(w, was, &was->sni[i], is, &is->sni[now]);
 		else
-			difference_report_entry(w, old_key, name, "");
+			difference_report_entry(w, old_key, lb_config_sni_route_name(&was->sni[i]),
+						"");
 	}
-	for (size_t i = 0; i < is->sni_count; i++) {
-		const char *name = lb_config_sni_route_name(&is->sni[i]);
-
-		if (!difference_find_sni_route(was, name))
-			difference_report_entry(w, key, "", name);
-	}
+	for (size_t i = 0; i < is->sni_count; i++)
+		if (!difference_route_before(&routes[i]))
+			difference_report_entry(w, key, "", lb_config_sni_route_name(&is->sni[i]));
 	/* The order matters: if several SNI routes match a client, the first one gets it. */
-	if (!difference_is_in_order(was, is))
+	if (!difference_is_in_order(routes, is->sni_count))
 		difference_report_entry(w, key, NULL, "the routes have another order");
 }
 
@@ -436,9 +442,9 @@ static bool difference_is_shared(const struct lb_rule_config *a, const struct lb
 	return a->text && a->text == b->text;
 }
 
-static void difference_walk_rule(struct walk *w, const struct lb_rule_config *was,
-				 const struct lb_rule_config *is)
+static void difference_walk_rule(struct walk *w, const struct lb_outline *rule)
 {
+	const struct lb_rule_config *was = rule->same->config, *is = rule->config;
 	const struct lb_schema_block *block = &lb_schema_rule;
 
 	if (difference_is_shared(was, is))
@@ -454,14 +460,15 @@ static void difference_walk_rule(struct walk *w, const struct lb_rule_config *wa
 		if (key->owner_offset && strcmp(key->name, lb_config_routes_key(is)) != 0)
 			continue;
 		/* A backend may have new files although its keys are the same. */
-		if (!has_backends && lb_schema_is_key_equal(key, was, is))
+		if (!has_backends &&
+		    (!strcmp(key->name, "name") || lb_schema_is_key_equal(key, was, is)))
 			continue;
 		if (!strcmp(key->name, "backends"))
 			difference_walk_backends(w, "backends",
 						 (struct list){was->backends, was->backends_count},
 						 (struct list){is->backends, is->backends_count});
 		else if (key->owner_offset)
-			difference_walk_sni(w, was, is);
+			difference_walk_sni(w, rule);
 		else
 			difference_walk_key(w, key, "", was, is);
 	}
@@ -512,44 +519,36 @@ bool lb_difference_is_same_rule(const struct lb_rule_config *a, const struct lb_
 	return true;
 }
 
-static int difference_index_rules(struct lb_name_index *index, const struct lb_config *config)
+static void difference_report_kin(struct walk *w, enum lb_difference_kind kind, const char *rule,
+				  const char *was, const char *is)
 {
-	int err = lb_name_index_init(index, config->rules_count);
-
-	for (size_t i = 0; i < config->rules_count && !err; i++)
-		(void)lb_name_index_add(index, NULL, config->rules[i].name, &config->rules[i]);
-	return err;
+	w->tell(w->arg, &(struct lb_difference){
+				.kind = kind, .rule = rule, .key = "", .was = was, .is = is});
 }
 
-/* Returns the rule of <index> that is <rule>. With another protocol it is another rule. */
-static const struct lb_rule_config *difference_find_same(const struct lb_name_index *index,
-							 const struct lb_rule_config *rule)
+/* That a route is added or removed is a change of its rule: see difference_walk_sni(). */
+static void difference_walk_rules(struct walk *w)
 {
-	const struct lb_rule_config *found = lb_name_index_find(index, NULL, rule->name);
+	const struct lb_outlines *old = &w->rules->was, *fresh = &w->rules->is;
 
-	return found && found->protocol == rule->protocol ? found : NULL;
-}
-
-static void difference_walk_rules(struct walk *w, const struct lb_config *was,
-				  const struct lb_config *is)
-{
-	LB_AUTO(lb_name_index_fini) struct lb_name_index old = {0};
-	LB_AUTO(lb_name_index_fini) struct lb_name_index fresh = {0};
-
-	if (difference_index_rules(&old, was) || difference_index_rules(&fresh, is)) {
-		w->err = -ENOMEM;
-		return;
+	for (const struct lb_outline *was = old->all; was < old->all + old->count; was++) {
+		if (was->merged_into && !was->was_merged)
+			difference_report_kin(w, LB_DIFFERENCE_MERGED, was->name, "",
+					      was->merged_into->name);
+		else if (!was->same && !was->retired && !was->of)
+			difference_report_removed(w, was->config);
 	}
-	for (size_t i = 0; i < was->rules_count; i++)
-		if (!difference_find_same(&fresh, &was->rules[i]))
-			difference_report_removed(w, &was->rules[i]);
-	for (size_t i = 0; i < is->rules_count; i++) {
-		const struct lb_rule_config *before = difference_find_same(&old, &is->rules[i]);
+	for (const struct lb_outline *is = fresh->all; is < fresh->all + fresh->count; is++) {
+		const struct lb_outline *was = is->same;
 
-		if (before)
-			difference_walk_rule(w, before, &is->rules[i]);
-		else
-			difference_report_added(w, &is->rules[i]);
+		if (was && was->retired)
+			difference_report_kin(w, LB_DIFFERENCE_RETURNED, is->name, was->name, "");
+		else if (lb_outline_is_renamed(is))
+			difference_report_kin(w, LB_DIFFERENCE_RENAMED, is->name, was->name, "");
+		if (!is->of && !was)
+			difference_report_added(w, is->config);
+		else if (!is->of && !was->retired)
+			difference_walk_rule(w, is);
 	}
 }
 
@@ -579,9 +578,10 @@ static bool difference_is_partly_live(const struct walk *w, const char *name)
 }
 
 int lb_difference_find(const struct lb_config *first, const struct lb_config *was,
-		       const struct lb_config *is, lb_difference_fn tell, void *arg)
+		       const struct lb_config *is, const struct lb_kinship *rules,
+		       lb_difference_fn tell, void *arg)
 {
-	struct walk w = {.tell = tell, .arg = arg, .was = was, .is = is};
+	struct walk w = {.tell = tell, .arg = arg, .was = was, .is = is, .rules = rules};
 
 	for (size_t i = 0; i < lb_schema_root.count; i++) {
 		const struct lb_schema_key *key = &lb_schema_root.keys[i];
@@ -595,7 +595,7 @@ int lb_difference_find(const struct lb_config *first, const struct lb_config *wa
 		else if (strcmp(key->name, "rules") != 0)
 			difference_walk_top_key(&w, key, "", first, was, is);
 	}
-	difference_walk_rules(&w, was, is);
+	difference_walk_rules(&w);
 	return w.err;
 }
 
@@ -605,10 +605,17 @@ void lb_difference_print(const struct lb_difference *d, FILE *out)
 		fprintf(out, "rule %s: ", d->rule);
 	if (d->kind == LB_DIFFERENCE_ADDED)
 		fprintf(out, "added, listens on %s%s", d->is, d->udp ? " (UDP)" : "");
-	else if (d->kind == LB_DIFFERENCE_REMOVED && d->udp)
-		fputs("removed, its flows end now", out);
 	else if (d->kind == LB_DIFFERENCE_REMOVED)
-		fprintf(out, "removed, its flows have %.1f s to end", (double)d->drain_ms / 1000);
+		fprintf(out, "removed, its %s have %.1f s to end",
+			d->udp ? "conversations" : "flows", (double)d->drain_ms / 1000);
+	else if (d->kind == LB_DIFFERENCE_RENAMED)
+		fprintf(out, "renamed from %s", d->was);
+	else if (d->kind == LB_DIFFERENCE_RETURNED && strcmp(d->was, d->rule) != 0)
+		fprintf(out, "added again, with the flows and the state of %s", d->was);
+	else if (d->kind == LB_DIFFERENCE_RETURNED)
+		fputs("added again, with its flows and its state", out);
+	else if (d->kind == LB_DIFFERENCE_MERGED)
+		fprintf(out, "removed, but its flows go on, because %s takes its place", d->is);
 	else if (!d->was)
 		fprintf(out, "%s: %s", d->key, d->is);
 	else if (!*d->was)

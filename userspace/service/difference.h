@@ -6,7 +6,7 @@
 #ifndef LB_SERVICE_DIFFERENCE_H
 #define LB_SERVICE_DIFFERENCE_H
 
-#include "config/config.h"
+#include "service/recognise.h"
 
 enum lb_difference_kind {
 	LB_DIFFERENCE_CHANGED = 0, /* takes effect at once */
@@ -15,6 +15,9 @@ enum lb_difference_kind {
 	LB_DIFFERENCE_ADDED, /* the rule is new */
 	/* the rule is removed: its flows have <drain_ms> to end by themselves */
 	LB_DIFFERENCE_REMOVED,
+	LB_DIFFERENCE_RENAMED,  /* the rule or route had the name <was> */
+	LB_DIFFERENCE_RETURNED, /* an earlier reload has removed it, under the name <was> */
+	LB_DIFFERENCE_MERGED,   /* it is removed, but <is> takes its place */
 };
 
 struct lb_difference {
@@ -31,10 +34,12 @@ typedef void (*lb_difference_fn)(void *arg, const struct lb_difference *d);
 
 /*
  * Calls <tell> for each difference. <first>: the configuration of the start, whose keys that need a
- * restart are still in force; <was>: the one in force for all other keys. 0 or -ENOMEM.
+ * restart are still in force; <was>: the one in force for all other keys. <rules> pairs the rules
+ * of both, and has the outlines of <is> in their order. Returns 0 or -ENOMEM.
  */
 int lb_difference_find(const struct lb_config *first, const struct lb_config *was,
-		       const struct lb_config *is, lb_difference_fn tell, void *arg);
+		       const struct lb_config *is, const struct lb_kinship *rules,
+		       lb_difference_fn tell, void *arg);
 
 /* Prints the difference for people: one line, without a newline. */
 void lb_difference_print(const struct lb_difference *d, FILE *out);

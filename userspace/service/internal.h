@@ -12,6 +12,7 @@
 #include "loop/thread.h"
 #include "service/place.h"
 #include "service/process.h"
+#include "service/renames.h"
 #include "service/service.h"
 #include "tcp/nat/nat.h"
 
@@ -37,7 +38,10 @@ struct lb_rule_state {
 	uint64_t gone_ms; /* when a reload removed the rule, by lb_clock_ms(); 0: it is served */
 	/* The configuration that a retired rule is a part of; NULL: that of the start. */
 	struct lb_config_ref *source;
-	bool cut; /* the flows of the rule have been cut */
+	uint64_t cut_ms; /* when its flows are cut; UINT64_MAX: never, as it has been merged */
+	bool was_merged; /* another rule has served its clients at some time since <gone_ms> */
+	bool is_kept;    /* it has state that a rollback needs, so it stays for its drain time */
+	bool cut;        /* the flows of the rule have been cut */
 };
 
 struct lb_service {
@@ -143,6 +147,7 @@ struct lb_service {
 	 */
 	struct lb_counters *before_counters;
 	struct json_t *before_rules;  /* counters as the previous daemon sent them last */
+	struct lb_renames renames;    /* since that daemon, or since the state file was written */
 	struct lb_predecessor before; /* the previous daemon, under <lock> */
 	/* running number that spreads the previous daemon's flows over the workers */
 	uint32_t next_worker;

@@ -10,7 +10,6 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/stat.h>
 #include <time.h>
 
 #include "backend/failover/backends.h"
@@ -19,14 +18,15 @@
 #include "base/log.h"
 #include "base/plural.h"
 #include "cluster/limits.h"
-#include "config/load.h"
 #include "config/shared.h"
 #include "flow/visit.h"
 #include "service/access_log.h"
 #include "service/acl_cut.h"
 #include "service/addresses.h"
+#include "service/bans.h"
 #include "service/changes.h"
 #include "service/cluster.h"
+#include "service/cuts.h"
 #include "service/difference.h"
 #include "service/graft_ports.h"
 #include "service/internal.h"
@@ -34,6 +34,7 @@
 #include "service/parts/admission.h"
 #include "service/parts/part.h"
 #include "service/parts/udp.h"
+#include "service/reload_read.h"
 #include "service/reload_wait.h"
 #include "service/rule.h"
 #include "service/sources.h"
@@ -41,18 +42,12 @@
 #include "service/tls.h"
 #include "tcp/nat/nat.h"
 #include "tcp/session/session.h"
-#include "tls/check.h"
 #include "worker.h"
-
-/* Who learns what is wrong with the files, and what they change. */
-struct audience {
-	FILE *out; /* the reply to lbctl; NULL: there is none */
-	bool log;
-};
 
 /* The differences from the configuration in force, while they are told. */
 struct tally {
-	struct audience to;
+	struct lb_audience to;
+	json_t *facts; /* see lb_apply_explain(); NULL: they are not wanted */
 	unsigned int all, changed, added, removed;
 };
 
@@ -60,7 +55,9 @@ struct plan {
 	struct lb_service *s;
 	struct lb_config_ref *ref;
 	const struct lb_config *fresh;
-	struct lb_name_index served;    /* the rules and SNI routes in service */
+	bool by_file; /* it is no change of the backends that lbctl has added or removed */
+	struct lb_kinship kinship;
+	struct lb_renames renames;
 	struct lb_rule_change *targets; /* the rules and SNI routes of <fresh> */
 	struct lb_backends_change *changes;
 	size_t count;  /* number of <targets> and of <changes> */
@@ -69,73 +66,7 @@ struct plan {
 	struct lb_log_change log;
 };
 
-/* --- reading ---------------------------------------------------------------------------------- */
-
-static void reload_log_notices(const struct lb_config_notices *notices, const char *path)
-{
-	for (size_t i = 0; i < notices->count; i++) {
-		char line[1024];
-
-		lb_config_notice_format(&notices->items[i], path, line, sizeof(line));
-		if (notices->items[i].severity == LB_CONFIG_ERROR)
-			lb_err("%s", line);
-		else
-			lb_warn("%s", line);
-	}
-}
-
-static void reload_complain(const char *path, const char *why, struct audience to)
-{
-	if (to.out)
-		fprintf(to.out, "%s: %s\n", path, why);
-	if (to.log)
-		lb_err("%s: %s", path, why);
-}
-
-/* Says so if the file at <path> is refused only because of what lbctl has added or removed. */
-static void reload_hint_at_edits(const char *path, struct audience to)
-{
-	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
-	LB_AUTO(lb_config_free) struct lb_config *config = NULL;
-
-	if (!lb_config_load(&config, path, lb_tls_check, &notices))
-		reload_complain(
-			path,
-			"the file is good by itself, but not with the backends that lbctl has "
-			"added or removed: see `lbctl changes`",
-			to);
-}
-
-/* Any thread. */
-static int reload_read(const struct lb_config_origin *origin, struct lb_config **ret,
-		       struct audience to)
-{
-	const char *path = origin->path;
-	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
-	LB_AUTO(lb_config_free) struct lb_config *config = NULL;
-	struct stat st;
-	int err;
-
-	/*
-	 * At the start the configuration may come from a pipe. Here, opening a pipe would block
-	 * until a writer comes.
-	 */
-	if (!origin->texts && !stat(path, &st) && !S_ISREG(st.st_mode)) {
-		reload_complain(path, "not a regular file: it cannot be read again", to);
-		return -EINVAL;
-	}
-	err = lb_config_load_from(&config, origin, lb_tls_check, &notices);
-	if (to.out)
-		lb_config_notices_print(&notices, path, to.out);
-	/* The warnings about texts that are in force are in the log already. */
-	if (to.log && (err || !origin->texts))
-		reload_log_notices(&notices, path);
-	if (err == -EINVAL && origin->edits->count && !origin->texts)
-		reload_hint_at_edits(path, to);
-	if (!err)
-		*ret = LB_TAKE_PTR(config);
-	return err;
-}
+/* --- telling ---------------------------------------------------------------------------------- */
 
 static void reload_log_difference(const struct lb_difference *d)
 {
@@ -154,14 +85,29 @@ static void reload_log_difference(const struct lb_difference *d)
 		lb_info("reload: %s", text);
 }
 
+/* Without memory the item is missing from the reply, which still has the text. */
+static void reload_note_kin(json_t *facts, const struct lb_difference *d)
+{
+	if (d->kind == LB_DIFFERENCE_RETURNED)
+		json_array_append_new(json_object_get(facts, "returned"), json_string(d->rule));
+	if ((d->kind == LB_DIFFERENCE_RENAMED || d->kind == LB_DIFFERENCE_RETURNED) &&
+	    strcmp(d->was, d->rule) != 0)
+		json_array_append_new(json_object_get(facts, "renamed"),
+				      json_pack("{s:s,s:s}", "from", d->was, "to", d->rule));
+	if (d->kind == LB_DIFFERENCE_MERGED)
+		json_array_append_new(json_object_get(facts, "merged"),
+				      json_pack("{s:s,s:s}", "from", d->rule, "to", d->is));
+}
+
 static void reload_on_difference(void *arg, const struct lb_difference *d)
 {
 	struct tally *t = arg;
 
 	t->all++;
-	t->changed += d->kind == LB_DIFFERENCE_CHANGED;
-	t->added += d->kind == LB_DIFFERENCE_ADDED;
-	t->removed += d->kind == LB_DIFFERENCE_REMOVED;
+	t->changed += d->kind == LB_DIFFERENCE_CHANGED || d->kind == LB_DIFFERENCE_RENAMED;
+	t->added += d->kind == LB_DIFFERENCE_ADDED || d->kind == LB_DIFFERENCE_RETURNED;
+	t->removed += d->kind == LB_DIFFERENCE_REMOVED || d->kind == LB_DIFFERENCE_MERGED;
+	reload_note_kin(t->facts, d);
 	if (t->to.log)
 		reload_log_difference(d);
 	if (!t->to.out)
@@ -171,14 +117,18 @@ static void reload_on_difference(void *arg, const struct lb_difference *d)
 }
 
 /*
- * Tells and counts what <fresh> would change. Returns 0 or -ENOMEM.
+ * Fills <k>, and tells and counts what <fresh> would change. Returns 0 or -ENOMEM.
  * Any other thread than the main one holds the service.
  */
 static int reload_compare(const struct lb_service *s, const struct lb_config *fresh,
-			  struct tally *t)
+			  struct lb_kinship *k, struct tally *t)
 {
-	int err = lb_difference_find(s->first, s->config, fresh, reload_on_difference, t);
+	int err = lb_rule_recognise(k, s, fresh);
 
+	if (t->facts && json_object_update_new(t->facts, json_pack("{s:[],s:[],s:[]}", "renamed",
+								   "returned", "merged")))
+		return -ENOMEM;
+	err = err ?: lb_difference_find(s->first, s->config, fresh, k, reload_on_difference, t);
 	if (!err && !t->all && t->to.out)
 		fputs("no changes\n", t->to.out);
 	return err;
@@ -187,23 +137,23 @@ static int reload_compare(const struct lb_service *s, const struct lb_config *fr
 /* --- prepare ---------------------------------------------------------------------------------- */
 
 /*
- * Prepares the change of the rule or SNI route of <config>, and describes the change of its
- * backends.
+ * Prepares the change of the rule or SNI route <is>, and describes the change of its backends.
  */
 static int reload_prepare_target(struct plan *p, struct lb_rule_change *t,
-				 struct lb_backends_change *change,
-				 const struct lb_rule_config *config)
+				 struct lb_backends_change *change, const struct lb_outline *is)
 {
+	const struct lb_rule_config *config = is->config;
 	/* Rules come before SNI routes in <targets>, so the rule of a route is prepared already. */
 	const struct lb_rule *of =
 		config->of ? p->targets[config->of - p->fresh->rules].rule : NULL;
-	int err = lb_rule_prepare(p->s, &p->served, t, of, config);
+	int err = lb_rule_prepare(p->s, t, of, is);
 
 	*change = (struct lb_backends_change){
 		.rule = t->rule,
 		.config = config,
 		.checks_changed = t->checks_changed,
 		.unchanged = t->unchanged,
+		.by_file = p->by_file,
 	};
 	return err ?: lb_sticky_tables_prepare(p->s, t->rule, config, &t->sticky);
 }
@@ -221,7 +171,7 @@ static struct lb_route_choice reload_rule_at(void *arg, size_t i, struct lb_rout
 static int reload_prepare_targets(struct plan *p)
 {
 	const struct lb_config *fresh = p->fresh;
-	int err = lb_rule_index_served(&p->served, p->s);
+	int err = lb_renames_of(&p->renames, &p->kinship);
 
 	p->targets = calloc(lb_config_all_count(fresh) + 1, sizeof(*p->targets));
 	p->changes = calloc(lb_config_all_count(fresh) + 1, sizeof(*p->changes));
@@ -230,7 +180,7 @@ static int reload_prepare_targets(struct plan *p)
 	for (size_t i = 0; i < lb_config_all_count(fresh) && !err; i++) {
 		p->count++;
 		err = reload_prepare_target(p, &p->targets[i], &p->changes[i],
-					    lb_config_all_at(fresh, i));
+					    &p->kinship.is.all[i]);
 	}
 	return err;
 }
@@ -258,6 +208,9 @@ static void reload_abandon(struct plan *p)
 	for (size_t i = 0; i < p->count; i++)
 		lb_rule_abort(p->s, &p->targets[i]);
 	LB_PARTS_UNWIND(p->s, abort);
+	/* Draining UDP flows may have given up their sockets for a listener that does not come. */
+	if (p->listeners.udp.count)
+		lb_flows_follow(&p->s->limits.stores, LB_FLOWS_ALL, LB_FLOW_NEW_RULES);
 }
 
 /* --- commit ----------------------------------------------------------------------------------- */
@@ -273,6 +226,8 @@ static void reload_update_flows(const struct plan *p)
 			changes |= LB_FLOW_NEW_TIMEOUTS;
 		if (c->counts_clients)
 			changes |= LB_FLOW_NEW_CLIENT_LIMIT;
+		if (c->added || c->renamed)
+			changes |= LB_FLOW_NEW_NAMES;
 	}
 	lb_flows_follow(&p->s->limits.stores, LB_FLOWS_ALL, changes);
 }
@@ -298,14 +253,11 @@ static void reload_check_flows(struct lb_service *s, const struct lb_rule_change
  */
 static void reload_commit_removed(struct plan *p)
 {
-	struct lb_service *s = p->s;
-	bool stays[LB_RULES_MAX] = {};
+	const struct lb_outlines *all = &p->kinship.was;
 
-	for (size_t i = 0; i < p->count; i++)
-		stays[p->targets[i].rule->index] = true;
-	for (size_t i = 0; i < s->rules_count; i++)
-		if (s->rules[i].config && !s->states[i].gone_ms && !stays[i])
-			lb_rule_retire(s, &s->rules[i]);
+	for (const struct lb_outline *was = all->all; was < all->all + all->count; was++)
+		if (!was->same)
+			lb_rule_retire(p->s, &p->s->rules[was->index], was->merged_into);
 }
 
 static void reload_commit(struct plan *p)
@@ -316,6 +268,7 @@ static void reload_commit(struct plan *p)
 		lb_nat_service_expect(s->nat_service, p->targets[i].rule, p->targets[i].config);
 	lb_admission_expect(s->admission, &p->listeners.was, &p->listeners.tcp);
 	lb_service_hold(s);
+	lb_bans_begin_rename(s, &p->renames);
 	for (size_t i = 0; i < p->count; i++)
 		lb_rule_commit(s, &p->targets[i]);
 	for (uint32_t i = 0; i < s->workers_count; i++)
@@ -330,6 +283,7 @@ static void reload_commit(struct plan *p)
 		lb_rule_commit_router(&p->targets[i]);
 	lb_service_observe_udp(s, true);
 	lb_listen_commit(&p->listeners);
+	lb_bans_end_rename(s);
 	reload_update_flows(p);
 	reload_commit_removed(p);
 	/* If the key has not changed, a level that was set at run time stays. */
@@ -365,33 +319,38 @@ static void reload_plan_fini(struct plan *p)
 	lb_listen_close(&p->listeners);
 	for (size_t i = 0; i < p->count; i++)
 		lb_rule_change_fini(&p->targets[i]);
-	lb_name_index_fini(&p->served);
+	lb_kinship_fini(&p->kinship);
+	lb_renames_fini(&p->renames);
 	free(p->targets);
 	free(p->changes);
 	lb_log_change_fini(&p->log);
 	lb_config_ref_put(&p->ref);
 }
 
-static int reload_load(struct lb_service *s, const struct lb_config_origin *origin, FILE *out)
+static int reload_load(struct lb_service *s, const struct lb_config_origin *origin, FILE *out,
+		       json_t *facts)
 {
-	LB_AUTO(reload_plan_fini) struct plan p = {.s = s, .listeners.s = s};
-	struct tally t = {.to = {.out = out, .log = true}};
+	LB_AUTO(reload_plan_fini)
+	struct plan p = {.s = s, .listeners.s = s, .by_file = !origin->texts};
+	struct tally t = {.to = {.out = out, .log = true}, .facts = facts};
 	int err;
 
 	p.ref = calloc(1, sizeof(*p.ref));
 	if (!p.ref)
 		return -ENOMEM;
 	p.ref->holders = 1;
-	err = reload_read(origin, &p.ref->config, t.to);
+	err = lb_reload_read(s, origin, &p.ref->config, t.to);
 	if (err)
 		return err;
 	p.fresh = p.ref->config;
-	err = reload_compare(s, p.fresh, &t) ?: lb_config_keep_sharing(p.ref->config, s->config);
-	err = err ?: lb_sources_check(p.fresh);
+	err = reload_compare(s, p.fresh, &p.kinship, &t);
+	err = err ?: lb_config_keep_sharing(p.ref->config, s->config) ?: lb_sources_check(p.fresh);
 	if (err)
 		return err;
 	err = LB_PARTS_TRY(s, prepare, p.fresh);
 	err = err ?: reload_prepare(&p);
+	if (!err && p.by_file)
+		err = lb_cuts_foretell(s, &p.kinship, t.to, facts);
 	if (err) {
 		reload_abandon(&p);
 		return err;
@@ -399,9 +358,11 @@ static int reload_load(struct lb_service *s, const struct lb_config_origin *orig
 	reload_commit(&p);
 	/* The range of ports that the kernel gives out may have grown since the last reload. */
 	lb_graft_ports_share(s->ports);
-	if (!origin->texts)
-		lb_info("reload: %s is in force: %s, %s added, %u removed", origin->path,
-			LB_COUNTED(t.changed, "change"), LB_COUNTED(t.added, "rule"), t.removed);
+	if (!p.by_file)
+		return 0;
+	lb_info("reload: %s is in force: %s, %s added, %u removed", origin->path,
+		LB_COUNTED(t.changed, "change"), LB_COUNTED(t.added, "rule"), t.removed);
+	lb_changes_reloaded(s, &p.renames, out);
 	return 0;
 }
 
@@ -424,14 +385,13 @@ static int reload_load_file(struct lb_service *s, const char *path, struct lb_co
 	const struct lb_config_origin origin = {
 		.path = path, .edits = &s->config->edits, .before = s->config, .trace = trace};
 	LB_AUTO_FREE char *findings = NULL;
+	json_auto_t *facts = json_object();
 	size_t size = 0;
 	FILE *out = open_memstream(&findings, &size);
-	int err = out ? reload_load(s, &origin, out) : -ENOMEM;
+	int err = out && facts ? reload_load(s, &origin, out, facts) : -ENOMEM;
 
-	if (!err)
-		lb_changes_reloaded(s, out);
 	if (out && !fclose(out) && findings)
-		lb_reload_wait_tell(s->reloads.begun, findings);
+		lb_reload_wait_tell(s->reloads.begun, findings, facts);
 	return err;
 }
 
@@ -473,7 +433,7 @@ int lb_apply_edits(struct lb_service *s, const struct lb_config_edits *edits,
 	int err;
 
 	lb_log_forget_error();
-	err = reload_load(s, &origin, NULL);
+	err = reload_load(s, &origin, NULL, NULL);
 	if (err)
 		reload_find_why(err, why);
 	return err;
@@ -481,24 +441,24 @@ int lb_apply_edits(struct lb_service *s, const struct lb_config_edits *edits,
 
 /* --- what would change ------------------------------------------------------------------------ */
 
-int lb_apply_explain(struct lb_service *s, const char *path, FILE *out)
+int lb_apply_explain(struct lb_service *s, const char *path, FILE *out, json_t *facts)
 {
-	LB_AUTO(lb_config_free) struct lb_config *config = NULL;
-	struct tally t = {.to.out = out};
 	LB_AUTO(lb_config_edits_fini) struct lb_config_edits edits = {0};
+	const struct lb_config_origin origin = {.path = path, .edits = &edits};
+	LB_AUTO(lb_config_free) struct lb_config *config = NULL;
+	LB_AUTO(lb_kinship_fini) struct lb_kinship k = {0};
+	struct tally t = {.to.out = out, .facts = facts};
 	int err;
 
 	lb_service_hold(s);
 	err = lb_config_edits_copy(&edits, &s->config->edits);
 	lb_service_let_go(s);
-	err = err
-		      ?: reload_read(&(struct lb_config_origin){.path = path, .edits = &edits},
-				     &config, t.to);
+	err = err ?: lb_reload_read(s, &origin, &config, t.to);
 	if (err)
 		return err;
 	/* The main thread may be applying a reload meanwhile. */
 	lb_service_hold(s);
-	err = reload_compare(s, config, &t);
+	err = reload_compare(s, config, &k, &t) ?: lb_cuts_foretell(s, &k, t.to, facts);
 	lb_service_let_go(s);
 	return err;
 }

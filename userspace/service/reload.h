@@ -4,7 +4,7 @@
  * This happens completely or not at all. Everything that may fail is done first, and is undone when
  * it does. The commit itself cannot fail.
  *
- *   read and check   what would change, and may it? (difference.h)
+ *   read and check   what would change, and may it? (recognise.h, difference.h, cuts.h)
  *   prepare          look up names, open listeners, build new rules
  *   commit           backends, then listeners, then removed rules
  *
@@ -15,6 +15,8 @@
  */
 #ifndef LB_SERVICE_RELOAD_H
 #define LB_SERVICE_RELOAD_H
+
+#include <jansson.h>
 
 #include "service/service.h"
 
@@ -28,10 +30,11 @@ int lb_apply_file(struct lb_service *s, const char *path, struct lb_config_trace
 
 /*
  * Writes to <out> what lb_apply_file() would change, and what would keep it from that, as far as
- * this is known without trying: names are not looked up, and no address is bound. Returns the same
- * values as lb_apply_file(). Any thread.
+ * this is known without trying: names are not looked up, and no address is bound. The object
+ * <facts> gets "renamed", "returned", "merged", "cuts" and "cut_flows". Returns the same values as
+ * lb_apply_file(). Any thread but a worker.
  */
-int lb_apply_explain(struct lb_service *s, const char *path, FILE *out);
+int lb_apply_explain(struct lb_service *s, const char *path, FILE *out, json_t *facts);
 
 /*
  * Brings the texts that are in force into force again, with <edits> in place of the present ones.

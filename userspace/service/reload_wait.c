@@ -26,16 +26,19 @@ void lb_reload_wait_end(struct lb_reload_wait *w)
 	lb_list_remove(&w->node);
 	pthread_mutex_unlock(&wait_lock);
 	free(LB_TAKE_PTR(w->findings));
+	json_decref(LB_TAKE_PTR(w->facts));
 }
 
-void lb_reload_wait_tell(uint64_t number, const char *findings)
+void lb_reload_wait_tell(uint64_t number, const char *findings, const json_t *facts)
 {
 	pthread_mutex_lock(&wait_lock);
 	lb_list_for_each (node, &wait_all) {
 		struct lb_reload_wait *w = lb_container_of(node, struct lb_reload_wait, node);
 
-		if (w->number == number)
-			w->findings = strdup(findings);
+		if (w->number != number)
+			continue;
+		w->findings = strdup(findings);
+		w->facts = json_deep_copy(facts);
 	}
 	pthread_mutex_unlock(&wait_lock);
 }

@@ -9,6 +9,7 @@
 #include <errno.h>
 #include <string.h>
 
+#include "backend/balance/sticky.h"
 #include "backend/failover/backends.h"
 #include "backend/failover/drain.h"
 #include "base/cleanup.h"
@@ -115,15 +116,36 @@ int lb_rule_open_listener(const struct lb_rule_config *config, const struct lb_a
 
 /* --- change ----------------------------------------------------------------------------------- */
 
-int lb_rule_index_served(struct lb_name_index *index, const struct lb_service *s)
+/* Adds the outlines of all <routes>, or of all rules. <at> has each one at its rule's index. */
+static int rule_outline_all(struct lb_outlines *all, struct lb_outline **at,
+			    const struct lb_service *s, bool routes)
 {
-	int err = lb_name_index_init(index, s->rules_count);
+	for (const struct lb_rule *r = s->rules; r < s->rules + s->rules_count; r++) {
+		struct lb_outline *o;
 
-	/* The scope of an SNI route is its rule, because a rule may have the name of a route. */
-	for (const struct lb_rule *r = s->rules; r < s->rules + s->rules_count && !err; r++)
-		if (r->config && !s->states[r->index].gone_ms)
-			(void)lb_name_index_add(index, r->of, r->config->name, r);
-	return err;
+		if (!r->config || !!r->of != routes)
+			continue;
+		o = at[r->index] =
+			lb_outlines_add(all, r->config, routes ? at[r->of->index] : NULL);
+		if (!o)
+			return -ENOMEM;
+		o->index = r->index;
+		o->retired = s->states[r->index].gone_ms;
+		o->was_merged = s->states[r->index].was_merged;
+	}
+	return 0;
+}
+
+int lb_rule_recognise(struct lb_kinship *k, const struct lb_service *s,
+		      const struct lb_config *fresh)
+{
+	LB_AUTO_FREE struct lb_outline **at =
+		calloc(s->rules_count + 1, sizeof(struct lb_outline *));
+	int err = at ? lb_outlines_init(&k->was, s->rules_count) : -ENOMEM;
+
+	err = err ?: rule_outline_all(&k->was, at, s, false);
+	err = err ?: rule_outline_all(&k->was, at, s, true);
+	return err ?: lb_outlines_of(&k->is, fresh) ?: lb_recognise(k);
 }
 
 /*
@@ -172,23 +194,21 @@ static int rule_prepare_limits(struct lb_service *s, struct lb_rule_change *c,
 	return err;
 }
 
-int lb_rule_prepare(struct lb_service *s, const struct lb_name_index *served,
-		    struct lb_rule_change *c, const struct lb_rule *of,
-		    const struct lb_rule_config *config)
+int lb_rule_prepare(struct lb_service *s, struct lb_rule_change *c, const struct lb_rule *of,
+		    const struct lb_outline *is)
 {
-	const struct lb_rule *found = lb_name_index_find(served, of, config->name);
-	struct lb_rule *rule = (struct lb_rule *)found; /* an element of s->rules */
+	struct lb_rule *rule = is->same ? &s->rules[is->same->index] : NULL;
+	const struct lb_rule_config *config = is->config;
 	int err;
 
-	/* Flows cannot change their protocol, so that makes it another rule. */
-	if (rule && rule->config->protocol != config->protocol)
-		rule = NULL;
 	c->config = config;
 	c->rule = rule;
 	c->admission.limits = lb_cluster_limits(s->cluster);
 	if (rule) {
 		err = lb_tls_prepare(&c->tls, rule, config);
-		c->unchanged = lb_difference_is_same_rule(rule->config, config);
+		c->renamed = lb_outline_is_renamed(is);
+		c->unchanged =
+			!is->same->retired && lb_difference_is_same_rule(rule->config, config);
 		c->checks_changed = rule_differs_in_checks(rule->config, config);
 		err = err ? err : rule_prepare_limits(s, c, rule, config);
 		return err ? err : lb_admission_prepare(&c->admission, rule, config);
@@ -238,6 +258,9 @@ static void rule_commit_limits(struct lb_service *s, struct lb_rule_change *c)
 	if (rule->client_connection_limit)
 		lb_client_connection_limit_set(rule->client_connection_limit,
 					       c->config->client_connection_limit);
+	/* Nodes know a shared limit by the name of its rule. */
+	if (c->renamed)
+		lb_admission_share_connections(rule, c->config, NULL);
 	lb_admission_share_connections(rule, c->config, c->admission.limits);
 	c->timeouts_changed = !lb_difference_is_same(rule->config, c->config, "timeouts");
 	if (!rule->bandwidth_limit ||
@@ -255,12 +278,15 @@ void lb_rule_commit(struct lb_service *s, struct lb_rule_change *c)
 	rule_commit_new_limits(c);
 	if (c->added) {
 		rule->id = ++s->last_id;
-		lb_bans_cover_rule(s, rule, c->config->name);
 		if (rule->index >= s->rules_count)
 			s->rules_count = rule->index + 1;
 	} else {
 		rule_commit_limits(s, c);
+		c->source = s->states[rule->index].source;
+		s->states[rule->index] = (struct lb_rule_state){0};
 	}
+	if (c->added || c->renamed)
+		lb_bans_cover_rule(s, rule, c->config->name);
 	lb_tls_commit(&c->tls, rule);
 	if (rule->router) {
 		lb_router_succeed(c->router, rule->router);
@@ -289,19 +315,57 @@ void lb_rule_change_fini(struct lb_rule_change *c)
 	lb_router_free(&c->router);
 	lb_client_connection_limit_free(&c->client_connection_limit);
 	lb_bandwidth_limit_free(&c->bandwidth_limit);
+	lb_config_ref_put(&c->source);
 }
 
 /* --- retire and free -------------------------------------------------------------------------- */
 
-void lb_rule_retire(struct lb_service *s, struct lb_rule *rule)
+static bool rule_has_edits(const struct lb_service *s, const struct lb_rule *rule)
+{
+	for (size_t i = 0; i < s->config->edits.count; i++)
+		if (!strcmp(s->config->edits.all[i].rule, rule->config->name))
+			return true;
+	return false;
+}
+
+void lb_rule_retire(struct lb_service *s, struct lb_rule *rule, bool merged)
 {
 	struct lb_rule_state *state = &s->states[rule->index];
+	uint64_t now = lb_clock_ms();
 
-	state->gone_ms = lb_clock_ms();
+	state->cut_ms = merged ? UINT64_MAX : now + lb_rule_drain_left_ms(s, rule);
+	state->was_merged |= merged;
+	if (state->gone_ms)
+		return;
+	state->gone_ms = now;
 	state->source = s->source;
 	if (s->source)
 		s->source->holders++;
-	lb_backends_retire(s->backends, rule);
+	state->is_kept = lb_backends_retire(s->backends, rule) || rule_has_edits(s, rule) ||
+			 (rule->sticky && lb_sticky_count(rule->sticky, now).clients);
+}
+
+uint64_t lb_rule_drain_left_ms(const struct lb_service *s, const struct lb_rule *rule)
+{
+	uint64_t cut_ms = s->states[rule->index].cut_ms, now = lb_clock_ms();
+
+	if (!cut_ms || cut_ms == UINT64_MAX)
+		return rule->config->timeouts.drain_ms;
+	return cut_ms > now ? cut_ms - now : 0;
+}
+
+/* Whether the retired <rule> would still get all its state back from a rollback. */
+static bool rule_is_recent(const struct lb_service *s, const struct lb_rule *rule)
+{
+	return lb_clock_ms() - s->states[rule->index].gone_ms < rule->config->timeouts.drain_ms;
+}
+
+const struct lb_config_edits *lb_rule_last_edits(const struct lb_service *s,
+						 const struct lb_rule *rule)
+{
+	const struct lb_config_ref *source = s->states[rule->index].source;
+
+	return rule_is_recent(s, rule) ? &(source ? source->config : s->first)->edits : NULL;
 }
 
 /*
@@ -332,7 +396,8 @@ static bool rule_has_sni_routes(const struct lb_service *s, const struct lb_rule
  */
 static bool rule_is_unused(const struct lb_service *s, const struct lb_rule *rule)
 {
-	if (rule_count_flows(s, rule))
+	if (rule_count_flows(s, rule) ||
+	    (s->states[rule->index].is_kept && rule_is_recent(s, rule)))
 		return false;
 	if (rule->of)
 		return !s->states[rule->of->index].gone_ms || !rule_count_flows(s, rule->of);
@@ -380,7 +445,7 @@ bool lb_rule_free_retired(struct lb_service *s)
 		if (rule_is_unused(s, rule) && rule_try_free(s, rule))
 			continue;
 		more = true;
-		if (state->cut || lb_clock_ms() - state->gone_ms < rule->config->timeouts.drain_ms)
+		if (state->cut || lb_clock_ms() < state->cut_ms)
 			continue;
 		state->cut = lb_drains_end_rule(lb_backends_drains(s->backends), rule);
 	}

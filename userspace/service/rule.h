@@ -2,14 +2,14 @@
 /*
  * A rule's life. A rule or SNI route is built in a free element of service->rules, changed by
  * reloads while it serves, retired when the configuration has it no more, and freed when its last
- * flow has ended. Main thread.
+ * flow has ended. Until then a reload may bring it back. Main thread.
  */
 #ifndef LB_SERVICE_RULE_H
 #define LB_SERVICE_RULE_H
 
-#include "base/name_index.h"
 #include "rule/router.h"
 #include "service/parts/admission.h"
+#include "service/recognise.h"
 #include "service/tls.h"
 #include "tcp/session/env.h"
 
@@ -49,9 +49,10 @@ int lb_rule_segment(const struct lb_service *s, const struct lb_rule *rule);
 
 /* What a reload changes in a rule or SNI route. */
 struct lb_rule_change {
-	struct lb_rule *rule; /* the rule in service, or a new one */
+	struct lb_rule *rule; /* the rule in service, a retired one, or a new one */
 	const struct lb_rule_config *config;
 	bool added;            /* the rule is new */
+	bool renamed;          /* it has had another name */
 	bool unchanged;        /* it is in service, and all its keys stay as they are */
 	bool checks_changed;   /* the configuration of its health checks has changed */
 	bool timeouts_changed; /* its timeouts have changed; known after the commit */
@@ -64,6 +65,7 @@ struct lb_rule_change {
 	struct lb_admission_change admission;
 	struct lb_tls_change tls;
 	struct lb_router *router;
+	struct lb_config_ref *source; /* after the commit: that of a rule that has returned */
 	/* Limits of a kind that the rule has not had yet; after the commit NULL. */
 	struct lb_client_connection_limit *client_connection_limit;
 	struct lb_bandwidth_limit *bandwidth_limit;
@@ -71,16 +73,19 @@ struct lb_rule_change {
 	struct lb_sticky *sticky;
 };
 
-/* Makes an index of the rules and SNI routes in service. Returns 0 or -ENOMEM. */
-int lb_rule_index_served(struct lb_name_index *index, const struct lb_service *s);
 /*
- * Prepares the change, and does everything that may fail. <served> is from lb_rule_index_served().
- * <of>: the rule whose SNI route this is; NULL: this is a rule. Returns 0, or -errno after a
- * message. Call lb_rule_change_fini() in either case.
+ * Finds out which rules of <fresh> the service has, in service or retired. Returns 0 or -ENOMEM.
+ * Other threads may call this while they hold the service.
  */
-int lb_rule_prepare(struct lb_service *s, const struct lb_name_index *served,
-		    struct lb_rule_change *c, const struct lb_rule *of,
-		    const struct lb_rule_config *config);
+int lb_rule_recognise(struct lb_kinship *k, const struct lb_service *s,
+		      const struct lb_config *fresh);
+/*
+ * Prepares the change to the outline <is> of that call, and does everything that may fail. <of>:
+ * the rule whose SNI route this is; NULL: this is a rule. Returns 0, or -errno after a message.
+ * Call lb_rule_change_fini() in either case.
+ */
+int lb_rule_prepare(struct lb_service *s, struct lb_rule_change *c, const struct lb_rule *of,
+		    const struct lb_outline *is);
 /* Undoes lb_rule_prepare(): frees the element of a rule that was added. */
 void lb_rule_abort(struct lb_service *s, struct lb_rule_change *c);
 /*
@@ -96,10 +101,19 @@ void lb_rule_change_fini(struct lb_rule_change *c);
 /* --- retire and free -------------------------------------------------------------------------- */
 
 /*
- * Retires <rule>, which is no longer in the configuration. It keeps all its parts until its flows
- * have ended.
+ * Retires <rule>, which is not in the configuration, unless an earlier reload has done that. It
+ * keeps all its parts until its flows have ended. They have no deadline while it is <merged> into
+ * another rule. The service is held.
  */
-void lb_rule_retire(struct lb_service *s, struct lb_rule *rule);
+void lb_rule_retire(struct lb_service *s, struct lb_rule *rule, bool merged);
+/* Returns how long the flows of <rule> have if it is, or stays, removed. The service is held. */
+uint64_t lb_rule_drain_left_ms(const struct lb_service *s, const struct lb_rule *rule);
+/*
+ * Returns the edits of all rules at the time when <rule> was retired; NULL: its drain time is over.
+ * The service is held.
+ */
+const struct lb_config_edits *lb_rule_last_edits(const struct lb_service *s,
+						 const struct lb_rule *rule);
 /*
  * Frees retired rules whose flows have ended, and cuts the flows of those whose timeouts.drain_ms
  * is over. Returns true when retired rules are left: then call this again soon.

@@ -116,7 +116,9 @@ int lb_tls_prepare(struct lb_tls_change *c, const struct lb_rule *rule,
 	const struct lb_rule_config *was = rule->config;
 	int err;
 
+	/* Tickets are bound to the rule's name, and all nodes must agree on it. */
 	c->clients = was->shares_tls != config->shares_tls ||
+		     strcmp(was->name, config->name) != 0 ||
 		     !lb_difference_is_same(was, config, "tls") ||
 		     memcmp(was->tls.files, config->tls.files, LB_FILES_DIGEST_BYTES) != 0;
 	c->backends = was->shares_backend_tls != config->shares_backend_tls ||

@@ -142,10 +142,10 @@ static void adopt_repair(struct adopt *a)
 
 /* --- rule and backend ------------------------------------------------------------------------- */
 
-/* Two names may have one hash, so the rule of the flow's listener comes first. */
+/* A flow belongs to the rule at its address, whatever its name. Without one, it is only logged. */
 static const struct lb_rule *adopt_find_rule(const struct adopt *a, const struct owner *o)
 {
-	if (o->listener && lb_hash_name(o->listener->rule->config->name) == o->hash)
+	if (o->listener)
 		return o->listener->rule;
 	lb_list_for_each (node, &a->udp->common->listeners) {
 		const struct lb_rule *rule =
@@ -201,11 +201,34 @@ void lb_udp_adopt_enter(struct lb_udp_entry *e, struct lb_backend *backend)
 {
 	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
 
+	lb_udp_flow_of(e)->rule = lb_hash_name(e->rule->config->name);
 	lb_slots_adopt_all(&e->slots, backend, &client);
 	lb_udp_offload_follow_rule(e);
 	lb_udp_offload_note_path(e, false);
 	lb_account_open(e->udp->opts.account, e->rule, 1);
 	lb_udp_watch(e);
+}
+
+void lb_udp_adopt_follow(struct lb_udp_entry *e)
+{
+	struct lb_udp_flow *f = lb_udp_flow_of(e);
+	const struct lb_addr client = lb_udp_client_of(f), own = lb_udp_own_of(f);
+	const struct lb_addr server = lb_udp_key_peer(&f->side[LB_LEG_BACKEND].key);
+	const struct lb_udp_listener *l = lb_udp_listener_at(e->udp, &own);
+	struct lb_backend *backend = NULL;
+
+	f->rule = lb_hash_name(e->rule->config->name);
+	if (l && l->rule != e->rule && lb_pool_has(l->rule->pool, &server))
+		backend = lb_udp_adopt_backend(l->rule, f->backend_hash, &server);
+	if (!backend)
+		return;
+	lb_udp_account(e);
+	lb_udp_unwatch(e);
+	lb_account_open(e->udp->opts.account, e->rule, -1);
+	lb_slots_release(&e->slots, &client);
+	__atomic_store_n(&e->rule, l->rule, __ATOMIC_RELAXED);
+	lb_udp_adopt_enter(e, backend);
+	lb_pool_put(&backend);
 }
 
 /* Whether the flow of <e> cannot go on here. *ret is then the reason. */

@@ -11,7 +11,8 @@
 #include "base/cleanup.h"
 #include "udp/shard.h"
 
-static void flow_socket_close(struct lb_udp_flow_socket *s)
+/* <replaced>: a reload opens a listener at the port, and its commit decides about the flow. */
+static void flow_socket_close(struct lb_udp_flow_socket *s, bool replaced)
 {
 	struct lb_udp *u = s->udp;
 
@@ -21,7 +22,7 @@ static void flow_socket_close(struct lb_udp_flow_socket *s)
 	lb_udp_io_flush(u->io);
 	if (s->entry)
 		s->entry->socket = 0;
-	if (s->entry && !lb_udp_is_reached(s->entry))
+	if (s->entry && !replaced && !lb_udp_is_reached(s->entry))
 		lb_udp_end(s->entry, LB_REASON_DRAINED, 0);
 	lb_timer_stop(u->loop, &s->look);
 	lb_watch_remove(u->loop, &s->watch);
@@ -50,7 +51,7 @@ static void flow_socket_on_look(struct lb_timer *t)
 	if (s->entry && lb_udp_stage_of(lb_udp_state(lb_udp_flow_of(s->entry))) == LB_UDP_ANSWERED)
 		lb_udp_end(s->entry, LB_REASON_DONE, 0);
 	if (flow_socket_is_over(s))
-		flow_socket_close(s);
+		flow_socket_close(s, false);
 	else
 		lb_timer_start(s->udp->loop, t, LB_UDP_DRAIN_LOOK_MS);
 }
@@ -102,5 +103,5 @@ void lb_udp_close_flow_sockets(struct lb_udp *u, uint16_t port)
 	for (uint32_t i = 0; i < LB_UDP_FLOW_SOCKETS && u->common->flow_sockets_count; i++)
 		if (u->common->flow_sockets[i].udp &&
 		    (!port || u->common->flow_sockets[i].port == port))
-			flow_socket_close(&u->common->flow_sockets[i]);
+			flow_socket_close(&u->common->flow_sockets[i], port);
 }

@@ -349,6 +349,8 @@ struct lb_backend *lb_udp_adopt_backend(const struct lb_rule *rule, uint32_t bac
 struct lb_udp *lb_udp_shard_for(struct lb_udp *home, uint16_t port);
 /* Counts the flow of <e>, which has its rule, wherever begin.c would have. No limit refuses it. */
 void lb_udp_adopt_enter(struct lb_udp_entry *e, struct lb_backend *backend);
+/* After a reload, gives the open flow <e> to the rule at its address, if that has its server. */
+void lb_udp_adopt_follow(struct lb_udp_entry *e);
 
 /* --- drain.c ---------------------------------------------------------------------------------- */
 
@@ -363,7 +365,10 @@ bool lb_udp_is_needed(const struct lb_udp_entry *e, uint64_t since_ns);
  * In a barrier, gives <e> a socket in place of <l>, for `timeouts.drain_ms`. False: it gets none.
  */
 bool lb_udp_flow_socket_open(struct lb_udp_entry *e, const struct lb_udp_listener *l);
-/* Closes the flow sockets with <port> (0: all). Their flows end, unless they have a listener. */
+/*
+ * Closes the flow sockets with <port>, for which a reload opens a listener. With 0 it closes all,
+ * and their flows end unless they have a listener.
+ */
 void lb_udp_close_flow_sockets(struct lb_udp *u, uint16_t port);
 /* <e> has ended. Its socket, if it has one, may still be used for the last answer. */
 void lb_udp_flow_socket_release(struct lb_udp_entry *e);

@@ -135,6 +135,7 @@ static void udp_follow(const struct lb_flow_ref *f, unsigned int changes)
 	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
 	enum lb_reason reason = LB_REASON_DRAINED;
 
+	lb_udp_adopt_follow(e);
 	lb_udp_offload_follow_rule(e);
 	if ((!e->socket && !lb_udp_is_reached(e)) || lb_udp_lost_backend(e, &reason) ||
 	    !lb_udp_client_port_follow(e))

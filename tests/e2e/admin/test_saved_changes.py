@@ -194,7 +194,8 @@ def test_the_file_wins_where_it_changes_the_same_thing(net, daemon, servers, how
         d.ctl("unban", "192.0.2.0/24")
         for entries in ([{**blue.entry, "drain": True}, {**green.entry, "weight": 3}, gold.entry],
                         [blue.entry, red.entry]):
-            d.configure(config(entries))
+            # A backend that returned within the drain time would keep its changes.
+            d.configure(config(entries, timeouts={"drain_ms": 0} if gold.entry in entries else {}))
             if how == "reload":
                 d.ctl("reload")
             else:

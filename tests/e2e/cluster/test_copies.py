@@ -207,7 +207,11 @@ def test_an_heir_with_other_rules_continues_what_it_can(tmp_path):
     site = Site(tmp_path, count=2, kinds=("nat", "udp"), families=(4, 6))
     one, two = site.nodes
     two.config["rules"].reverse()
-    next(r for r in two.config["rules"] if r["name"] == "udp6")["name"] = "other"
+    renamed = {"udp4": "dns", "nat4": "web"}
+    for r in two.config["rules"]:
+        r["name"] = renamed.get(r["name"], r["name"])
+        if r["name"] == "udp6":
+            r["udp"] = {"per_datagram": True}
     with site:
         flows = site.open(2, at=one)
         lost = [f for f in flows if f.rule == "udp6"]
@@ -215,6 +219,8 @@ def test_an_heir_with_other_rules_continues_what_it_can(tmp_path):
         for f in lost:
             f.quiet = True
         site.move_source(one, two)
+        for f in flows:
+            f.rule = renamed.get(f.rule, f.rule)
         assert_at(site, flows, two)
         wait_copies(two, inherited=len(flows), lost=len(lost))
         wait_copies(one, flows=0)

@@ -4,6 +4,7 @@ TCP segments of grafted flows: their sizes, checksums and options, the path MTU,
 segments, which must do no more harm than to a direct connection.
 """
 import contextlib
+import json
 import socket
 
 import pytest
@@ -107,7 +108,11 @@ def test_a_small_backend_changes_only_its_own_rule_and_within_bounds(two_rules, 
     for _ in range(4):
         assert judge(two_rules, net, LISTEN + 64) == ("none", 1460, 1460)
     # A new rule takes the listener over, but not its lowered MSS.
-    two_rules.config.write_text(two_rules.config.read_text().replace(f"r{LISTEN}", "renamed"))
+    made = json.loads(two_rules.config.read_text())
+    old = next(r for r in made["rules"] if r["name"] == f"r{LISTEN}")
+    made["rules"].append({**old, "name": "new"})
+    old["listen"] = f"{LB_ADDR[4]}:{LISTEN + 63}"
+    two_rules.configure(made)
     two_rules.ctl("reload")
     wait_until(lambda: judge(two_rules, net) == ("none", 1460, 1460), 10, "the MSS is back")
 

@@ -38,14 +38,13 @@ def test_a_reload_adds_the_first_udp_rule_and_changes_a_protocol(udp):
     d = udp.start(tcp_rule(udp))
     assert "udp" not in d.ctl("status") and "l4lb_udp_" not in d.lbctl("metrics").stdout
     udp.reload(tcp_rule(udp), udp.rule())
-    client, _ = settled(udp)
+    client, first = settled(udp)
     udp.reload(udp.rule("t"))
-    assert udp.line_of(client)["reason"] == "drained"
-    client.ask()
+    assert client.ask()[:2] == first[:2]
     assert [f["rule"] for f in d.live_flows()] == ["t"]
     udp.reload(tcp_rule(udp))
     udp.check_closed(client)
-    wait_until(lambda: d.count_log("rule [tu] is gone") == 3, WAIT, lambda: d.log)
+    wait_until(lambda: d.count_log("rule t is gone") == 2, WAIT, lambda: d.log)
 
 
 @pytest.mark.parametrize("udp_path", [GRAFT])

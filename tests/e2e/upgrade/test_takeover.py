@@ -603,19 +603,19 @@ def test_a_flow_that_moves_is_reset_only_if_a_check_has_failed(net, daemon, fami
             flow.exchange()
 
 
-def test_a_flow_does_not_move_to_a_removed_rule_of_the_same_name(net, daemon, echo):
+def test_a_failed_takeover_leaves_the_flows_of_a_removed_rule_with_it(net, daemon, echo):
     keys = {"acceleration": "graft", "timeouts": DRAIN}
     d = daemon(config(one(**keys))).start()
     lanes.skip_without("graft", d)
     old = Flow(net)
     old.exchange()
-    reload(d, config(one("other", 1)))
-    reload(d, config(one(**keys)))
-    new = Flow(net)
+    reload(d, config(one("other", 1, **keys)))
+    new = Flow(net, 1)
     new.exchange()
     wait_carried(d, "graft", 2)
     with failing_takeover(d):
         pass
+    assert sorted(f["rule"] for f in d.live_flows()) == ["other", "r"]
     old.end()
     wait_until(lambda: d.count_log("rule r is gone"), 5, "the removed rule has no flow")
     new.exchange()

@@ -39,13 +39,24 @@ static struct lb_config *parse(const char *text)
 	return config;
 }
 
+/* Fills <told>. */
+static void compare(const struct lb_config *first, const struct lb_config *was,
+		    const struct lb_config *is)
+{
+	LB_AUTO(lb_kinship_fini) struct lb_kinship k = {0};
+
+	told[0] = '\0';
+	assert_int_equal(lb_outlines_of(&k.was, was) ?: lb_outlines_of(&k.is, is), 0);
+	assert_int_equal(lb_recognise(&k), 0);
+	assert_int_equal(lb_difference_find(first, was, is, &k, tell, NULL), 0);
+}
+
 static void assert_told(const char *was, const char *is, const char *want)
 {
 	LB_AUTO(lb_config_free) struct lb_config *a = parse(was);
 	LB_AUTO(lb_config_free) struct lb_config *b = parse(is);
 
-	told[0] = '\0';
-	assert_int_equal(lb_difference_find(a, a, b, tell, NULL), 0);
+	compare(a, a, b);
 	assert_string_equal(told, want);
 }
 
@@ -80,14 +91,12 @@ static void files_that_hold_something_else_make_a_difference(void **state)
 	struct lb_config *c = parse("rules: [" RULE TLS ", backend_tls: {enabled: true}}]");
 
 	b->rules[0].tls.files[31] = 1;
-	told[0] = '\0';
-	assert_int_equal(lb_difference_find(a, a, b, tell, NULL), 0);
+	compare(a, a, b);
 	assert_string_equal(told,
 			    "rule a: tls: a key file or the system's CA files have changed\n");
 	/* For a block that is new, changed files are not reported. */
 	c->rules[0].backend_tls.files[0] = 1;
-	told[0] = '\0';
-	assert_int_equal(lb_difference_find(a, a, c, tell, NULL), 0);
+	compare(a, a, c);
 	assert_string_equal(told, "rule a: backend_tls.enabled: false -> true\n");
 }
 
@@ -112,12 +121,30 @@ static void backends_are_known_by_their_address(void **state)
 		"rule a: backends: in that order -> in another order\n");
 }
 
-static void rules_come_and_go_by_their_name(void **state)
+static void rules_come_and_go(void **state)
 {
 	assert_told("rules: [" RULE "}]",
 		    "rules: [{name: b, listen: \":81\", backends: [\"10.0.0.1:80\"]}]",
 		    "rule a: removed, its flows have 30.0 s to end\n"
 		    "rule b: added, listens on 0.0.0.0:81\n");
+}
+
+#define TO "backends: [\"10.0.0.1:80\"]"
+
+static void renames_and_merges_are_named_beside_the_other_changes(void **state)
+{
+	assert_told("rules: [{name: a, listen: \":80\", " TO "}]",
+		    "rules: [{name: b, listen: \":80\", retries: 5, " TO "}]",
+		    "rule b: renamed from a\nrule b: retries: 2 -> 5\n");
+	assert_told("rules: [{name: a, listen: \":80\", sni: [{names: [x.test], " TO "}]}]",
+		    "rules: [{name: a, listen: \":80\", sni: [{name: x, names: [x.test], " TO
+		    "}]}]",
+		    "rule a/x: renamed from a/x.test\n");
+	assert_told("rules: [{name: a, listen: \":80\", " TO "}, {name: b, listen: \":81\", " TO
+		    "}]",
+		    "rules: [{name: a, listen: \":80-81\", " TO "}]",
+		    "rule b: removed, but its flows go on, because a takes its place\n"
+		    "rule a: listen: \"0.0.0.0:80\" -> \"0.0.0.0:80-81\"\n");
 }
 
 static void features_begin_and_end_in_between(void **state)
@@ -138,7 +165,8 @@ static void another_protocol_makes_another_rule(void **state)
 		    "rule a: removed, its flows have 30.0 s to end\n"
 		    "rule a: added, listens on 0.0.0.0:80 (UDP)\n");
 	assert_told("rules: [" RULE ", protocol: udp}]", "rules: [" RULE "}]",
-		    "rule a: removed, its flows end now\nrule a: added, listens on 0.0.0.0:80\n");
+		    "rule a: removed, its conversations have 30.0 s to end\n"
+		    "rule a: added, listens on 0.0.0.0:80\n");
 }
 
 static void the_rest_is_named_and_left_as_it_is(void **state)
@@ -167,8 +195,7 @@ static void it_is_compared_with_the_start(void **state)
 	LB_AUTO(lb_config_free)
 	struct lb_config *is = parse("workers: 3\nrules: [" RULE ", retries: 1}]");
 
-	told[0] = '\0';
-	assert_int_equal(lb_difference_find(first, was, is, tell, NULL), 0);
+	compare(first, was, is);
 	assert_string_equal(
 		told, "workers: 2 -> 3 (needs `lbctl upgrade` or a restart; 2 stays in force)\n");
 }
@@ -214,7 +241,8 @@ int main(void)
 		cmocka_unit_test(live_keys_change_with_their_values),
 		cmocka_unit_test(files_that_hold_something_else_make_a_difference),
 		cmocka_unit_test(backends_are_known_by_their_address),
-		cmocka_unit_test(rules_come_and_go_by_their_name),
+		cmocka_unit_test(rules_come_and_go),
+		cmocka_unit_test(renames_and_merges_are_named_beside_the_other_changes),
 		cmocka_unit_test(features_begin_and_end_in_between),
 		cmocka_unit_test(another_protocol_makes_another_rule),
 		cmocka_unit_test(the_rest_is_named_and_left_as_it_is),

@@ -8,6 +8,7 @@
 
 #include "backend/failover/absent.h"
 #include "backend/failover/drain.h"
+#include "backend/failover/dropped.h"
 #include "backend/failover/standby.h"
 #include "backend/source/source.h"
 #include "base/cleanup.h"
@@ -40,7 +41,9 @@ struct item {
 	struct lb_backend *suspect; /* may have failed; with a reference; NULL: none */
 	bool down;                  /* its health checks have found <suspect> down */
 	struct item *twin;          /* before the commit: the same entry in the old set */
+	bool stays;                 /* it is the <twin> of an item that is about to serve */
 	bool returns;               /* an earlier reload has removed <entry> */
+	bool resumes;               /* and it goes on as it was: see dropped.h */
 	bool pending;               /* its first look-up has not ended yet */
 	char cause[64];             /* why the last look-up failed */
 };
@@ -574,6 +577,29 @@ static int backend_set_renew_all(const struct lb_backend_set *r, bool changed)
 	return err;
 }
 
+/* Whether <entry> has been drained to the end, which is how a deploy prepares its removal. */
+static bool backend_set_is_drained(const struct lb_pool_entry *entry)
+{
+	const struct lb_pool *pool = entry->pool;
+
+	if (!(entry->out & LB_BACKEND_DRAINS))
+		return false;
+	for (uint32_t i = 0; i < pool->count; i++)
+		if (pool->backends[i]->entry == entry && lb_backend_active(pool->backends[i]))
+			return false;
+	return true;
+}
+
+void lb_backend_set_note_dropped(const struct lb_backend_set *r, struct lb_backend_set *old)
+{
+	for (uint32_t i = 0; i < r->count; i++)
+		if (r->items[i]->twin)
+			r->items[i]->twin->stays = true;
+	for (uint32_t i = 0; i < old->count; i++)
+		if (!old->items[i]->stays && !backend_set_is_drained(old->items[i]->entry))
+			(void)lb_dropped_note(old->rule, old->items[i]->entry);
+}
+
 int lb_backend_set_commit(struct lb_backend_set *r, struct lb_backend_set **old,
 			  bool checks_changed)
 {
@@ -588,7 +614,7 @@ int lb_backend_set_commit(struct lb_backend_set *r, struct lb_backend_set **old,
 
 		backend_set_inherit(r->items[i]);
 		lb_pool_settle(r->items[i]->entry, config, &config->backends[i]);
-		if (r->items[i]->returns)
+		if (r->items[i]->returns && !r->items[i]->resumes)
 			lb_pool_reset_entry(r->items[i]->entry, config);
 		if (listed)
 			continue;
@@ -603,12 +629,16 @@ int lb_backend_set_commit(struct lb_backend_set *r, struct lb_backend_set **old,
 	if (r->env->health)
 		one = backend_set_renew_all(r, checks_changed);
 	err = backend_set_change(r, &before);
+	for (uint32_t i = 0; i < r->count; i++)
+		if (r->items[i]->resumes)
+			lb_dropped_restore(r->rule, r->items[i]->entry);
 	lb_select_resume(held);
 	/*
 	 * Free the old set after the change: by then the backends of removed entries have left the
 	 * pool.
 	 */
 	lb_backend_set_free(old);
+	lb_dropped_forget(r->rule->pool, false);
 	lb_absent_review_all(r->rule->pool, false);
 	return err ? err : one;
 }
@@ -643,20 +673,24 @@ int lb_backend_set_keep(struct lb_backend_set *r, bool checks_changed)
 	return config->health_check.enabled ? backend_set_renew_all(r, checks_changed) : 0;
 }
 
-void lb_backend_set_retire(struct lb_backend_set *r)
+bool lb_backend_set_retire(struct lb_backend_set *r)
 {
 	struct lb_pool *pool = r->rule->pool;
+	bool matters = false;
 
+	for (uint32_t i = 0; i < r->count; i++)
+		matters |= lb_dropped_note(r->rule, r->items[i]->entry);
 	/* Only this thread changes the pool, so it may read it without the lock. */
 	for (uint32_t i = 0; i < pool->count; i++)
 		lb_health_unwatch(pool->backends[i]);
-	lb_absent_review_all(pool, true);
+	return matters;
 }
 
 void lb_backend_set_empty(struct lb_backend_set_env *env, const struct lb_rule *rule)
 {
 	struct held old = {NULL, 0};
 
+	lb_absent_review_all(rule->pool, true);
 	if (lb_pool_snapshot(rule->pool, &old.at, &old.count))
 		return;
 	if (!lb_select_change(rule->select, NULL, 0, rule->config->balance))
@@ -743,7 +777,10 @@ static int backend_set_item_new(struct lb_backend_set *r, const struct lb_backen
 	p->numeric.weight = 1;
 	lb_timer_init(&p->look, backend_set_on_look);
 	p->twin = backend_set_find_twin(old, config, r->count);
-	p->entry = p->twin ? p->twin->entry : lb_pool_find_removed(r->rule->pool, config);
+	p->entry = p->twin ? p->twin->entry : lb_dropped_find(r->rule->pool, config);
+	p->resumes = p->entry && !p->twin;
+	if (!p->entry)
+		p->entry = lb_pool_find_removed(r->rule->pool, config);
 	p->returns = p->entry && !p->twin;
 	if (!p->entry)
 		err = lb_pool_new_entry(r->rule->pool, config, &p->entry);

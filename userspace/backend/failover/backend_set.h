@@ -89,8 +89,13 @@ int lb_backend_set_apply(struct lb_backend_set *r);
  */
 void lb_backend_set_failed(struct lb_backend_set *r, struct lb_backend *b,
 			   enum lb_health_sign sign);
-/* The rule is not served any more: ends the watch of its backends, which stay in the pool. */
-void lb_backend_set_retire(struct lb_backend_set *r);
+/* Before the commit of <r>: remembers the entries that only <old> has (dropped.h). */
+void lb_backend_set_note_dropped(const struct lb_backend_set *r, struct lb_backend_set *old);
+/*
+ * The rule is not served any more: ends the watch of its backends, which stay in the pool. Returns
+ * whether the state of one of them matters: see lb_dropped_note().
+ */
+bool lb_backend_set_retire(struct lb_backend_set *r);
 /*
  * Takes all backends out of the pool of <rule>, which has no flow any more. If memory is short, the
  * backends stay there.

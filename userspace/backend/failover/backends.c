@@ -14,6 +14,7 @@
 #include "backend/failover/backend_set.h"
 #include "backend/failover/bypass.h"
 #include "backend/failover/drain.h"
+#include "backend/failover/dropped.h"
 #include "backend/failover/health.h"
 #include "backend/failover/standby.h"
 #include "base/cleanup.h"
@@ -31,6 +32,7 @@ struct work {
 	size_t count;
 	struct lb_rule *rule;
 	int err;
+	bool matters;              /* only for lb_backends_retire() */
 	struct lb_completion done; /* only for lb_backends_prepare() */
 };
 
@@ -424,6 +426,8 @@ static int backends_commit_one(struct lb_backends *b, struct lb_backends_change 
 	if (!c->set)
 		return lb_backend_set_keep(old, c->checks_changed);
 	backends_listen_to_flows(c->rule);
+	if (old && c->by_file)
+		lb_backend_set_note_dropped(c->set, old);
 	*current = LB_TAKE_PTR(c->set);
 	return lb_backend_set_commit(*current, &old, c->checks_changed);
 }
@@ -465,17 +469,22 @@ static void backends_do_retire(void *arg)
 	struct lb_rule *rule = w->rule;
 
 	__atomic_store_n(&rule->failed, NULL, __ATOMIC_RELAXED);
-	lb_backend_set_retire(w->b->sets[rule->index]);
+	w->matters = lb_backend_set_retire(w->b->sets[rule->index]);
 	lb_backend_set_free(&w->b->sets[rule->index]);
 }
 
-void lb_backends_retire(struct lb_backends *b, struct lb_rule *rule)
+bool lb_backends_retire(struct lb_backends *b, struct lb_rule *rule)
 {
-	lb_loop_call(b->env.loop, backends_do_retire, &(struct work){.b = b, .rule = rule});
+	struct work w = {.b = b, .rule = rule};
+
+	lb_loop_call(b->env.loop, backends_do_retire, &w);
+	return w.matters;
 }
 
 void lb_backends_free_pool(struct lb_rule *rule)
 {
+	if (rule->pool)
+		lb_dropped_forget(rule->pool, true);
 	lb_select_free(&rule->select);
 	lb_pool_free(&rule->pool);
 }

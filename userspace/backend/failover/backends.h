@@ -106,6 +106,8 @@ struct lb_backends_change {
 	bool checks_changed;
 	/* the rule is in service, and none of its keys has changed */
 	bool unchanged;
+	/* the file has changed, not the backends that lbctl has added or removed */
+	bool by_file;
 	/* set by lb_backends_prepare(); NULL: the set in force stays */
 	struct lb_backend_set *set;
 };
@@ -123,8 +125,11 @@ int lb_backends_prepare(struct lb_backends *b, struct lb_backends_change *change
 void lb_backends_commit(struct lb_backends *b, struct lb_backends_change *changes, size_t count);
 /* Undoes lb_backends_prepare(). */
 void lb_backends_abort(struct lb_backends *b, struct lb_backends_change *changes, size_t count);
-/* <rule> is not served any more: its backends stay as they are for the flows it has, unwatched. */
-void lb_backends_retire(struct lb_backends *b, struct lb_rule *rule);
+/*
+ * <rule> is not served any more: its backends stay as they are for the flows it has, unwatched. A
+ * later change may bring it back. Returns whether one is out of service or has another weight.
+ */
+bool lb_backends_retire(struct lb_backends *b, struct lb_rule *rule);
 /*
  * Frees the pool and the selection of a retired rule that has no flow any more, and clears its
  * config. Returns false when there are other references to a backend of the rule: then try again

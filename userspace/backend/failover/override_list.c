@@ -9,6 +9,7 @@
 
 #include "backend/failover/absent.h"
 #include "backend/failover/drain.h"
+#include "backend/failover/dropped.h"
 #include "backend/failover/override.h"
 #include "backend/failover/rebalance.h"
 #include "base/cleanup.h"
@@ -477,6 +478,7 @@ static void overrides_revert_rule(struct call *c, struct lb_rule *rule)
 	}
 	if (c->all)
 		overrides_each_absent(c, rule, overrides_revert_absent);
+	lb_dropped_forget(rule->pool, true);
 }
 
 static void overrides_do_revert(void *arg)

@@ -258,11 +258,12 @@ static void takeover_backends_do_all(void *arg)
 
 		if (!lb_backends_is_served(w->backends, i))
 			continue;
-		entries = json_object_get(w->all, lb_takeover_full_name(&rules[i], name));
-		if (!entries && w->fn == takeover_backends_write_rule) {
-			entries = json_object();
-			json_object_set_new(w->all, name, entries);
-		}
+		if (w->fn == takeover_backends_write_rule)
+			json_object_set_new(w->all, lb_takeover_full_name(&rules[i], name),
+					    json_object());
+		else
+			lb_takeover_former_name(&rules[i], name);
+		entries = json_object_get(w->all, name);
 		if (entries)
 			w->fn(w, &rules[i], entries);
 	}

@@ -176,7 +176,7 @@ static void takeover_causes_read_all(struct lb_worker *w, uint32_t index, void *
 		if (rule->config && !lb_service_is_gone(s, rule->index))
 			takeover_causes_read(
 				lb_worker_env(w), rule,
-				json_object_get(told->rules, lb_takeover_full_name(rule, name)));
+				json_object_get(told->rules, lb_takeover_former_name(rule, name)));
 }
 
 static int takeover_causes_restore(struct lb_service *s, const struct lb_parcel *p)

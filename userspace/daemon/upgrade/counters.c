@@ -386,7 +386,7 @@ static int counters_read_rules(struct lb_service *s, const json_t *is, const jso
 
 		if (!rule->config || lb_service_is_gone(s, i))
 			continue;
-		j = json_object_get(is, lb_takeover_full_name(rule, name));
+		j = json_object_get(is, lb_takeover_former_name(rule, name));
 		if (!j)
 			continue;
 		counters_read_fields(rule_fields, LB_ARRAY_SIZE(rule_fields),
@@ -416,7 +416,7 @@ static int counters_drop_rules(struct lb_service *s, const struct lb_parcel *p)
 
 	for (size_t i = 0; i < s->rules_count; i++)
 		if (s->rules[i].config)
-			json_object_del(dropped, lb_takeover_full_name(&s->rules[i], own));
+			json_object_del(dropped, lb_takeover_former_name(&s->rules[i], own));
 	json_object_foreach (dropped, name, rule) {
 		const json_t *ms = json_object_get(rule, "drain_ms");
 		const char *sni_route = strchr(name, '/');

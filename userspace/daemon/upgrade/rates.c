@@ -63,8 +63,8 @@ static int takeover_rates_restore(struct lb_service *s, const struct lb_parcel *
 	memcpy(&name, p->message->body, sizeof(name));
 	name.name[sizeof(name.name) - 1] = '\0';
 	for (size_t i = 0; i < s->rules_count; i++)
-		if (s->rules[i].config && s->rules[i].rate_limit &&
-		    !strcmp(s->rules[i].config->name, name.name))
+		if (s->rules[i].former_name && s->rules[i].rate_limit &&
+		    !strcmp(s->rules[i].former_name, name.name))
 			takeover_rates_take(s->rules[i].rate_limit, p->message->fds[0]);
 	return 0;
 }

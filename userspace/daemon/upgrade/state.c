@@ -17,6 +17,16 @@ const char *lb_takeover_full_name(const struct lb_rule *rule, char name[LB_TAKEO
 	return name;
 }
 
+const char *lb_takeover_former_name(const struct lb_rule *rule,
+				    char name[LB_TAKEOVER_FULL_NAME_MAX])
+{
+	const char *of = rule->of ? rule->of->former_name : NULL;
+
+	(void)snprintf(name, LB_TAKEOVER_FULL_NAME_MAX, "%s%s%s", of ?: "", rule->of ? "/" : "",
+		       rule->former_name ?: "");
+	return name;
+}
+
 int lb_takeover_seal_json(const char *name, const json_t *root)
 {
 	LB_AUTO_FREE char *text = json_dumps(root, JSON_COMPACT);
@@ -51,5 +61,6 @@ int lb_takeover_state_read(struct lb_service *s, int fd, enum lb_occasion at)
 
 	if (!json_is_object(json_object_get(root, "rules")))
 		return -EPROTO;
+	lb_renames_apply(&s->renames, root);
 	return lb_parts_restore(s, &(struct lb_parcel){at, root});
 }

@@ -25,5 +25,8 @@ json_t *lb_takeover_load_json(int fd);
 #define LB_TAKEOVER_FULL_NAME_MAX 512u
 /* Writes the name by which the next daemon finds <rule>: "RULE" or "RULE/ROUTE". Returns <name>. */
 const char *lb_takeover_full_name(const struct lb_rule *rule, char name[LB_TAKEOVER_FULL_NAME_MAX]);
+/* Writes the name that the previous daemon has made for <rule>, or one that no rule has. */
+const char *lb_takeover_former_name(const struct lb_rule *rule,
+				    char name[LB_TAKEOVER_FULL_NAME_MAX]);
 
 #endif

@@ -35,18 +35,18 @@ static void takeover_sticky_freeze(struct lb_service *s, bool on)
 }
 
 /* A rule may be named like another rule's SNI route, so routes begin with a control character. */
-static struct lb_takeover_rule takeover_sticky_name_of(const struct lb_rule *rule)
+static struct lb_takeover_rule takeover_sticky_name_of(const struct lb_rule *rule,
+						       const char *called)
 {
 	struct lb_takeover_rule name = {{0}};
 
-	(void)snprintf(name.name, sizeof(name.name), "%s%s", rule->of ? "\t" : "",
-		       rule->config->name);
+	(void)snprintf(name.name, sizeof(name.name), "%s%s", rule->of ? "\t" : "", called);
 	return name;
 }
 
 static int takeover_sticky_send_rule(const struct lb_rule *rule, int to)
 {
-	const struct lb_takeover_rule name = takeover_sticky_name_of(rule);
+	const struct lb_takeover_rule name = takeover_sticky_name_of(rule, rule->config->name);
 	LB_AUTO_FREE struct lb_sticky_record *all = NULL;
 	LB_AUTO_CLOSE int fd = -1;
 	size_t count = 0;
@@ -95,9 +95,9 @@ static int takeover_sticky_restore(struct lb_service *s, const struct lb_parcel 
 	for (size_t i = 0; p->message->kind == LB_TAKEOVER_STICKY && i < s->rules_count; i++) {
 		struct lb_takeover_rule name;
 
-		if (!s->rules[i].config || !s->rules[i].sticky)
+		if (!s->rules[i].former_name || !s->rules[i].sticky)
 			continue;
-		name = takeover_sticky_name_of(&s->rules[i]);
+		name = takeover_sticky_name_of(&s->rules[i], s->rules[i].former_name);
 		if (!memcmp(&name, p->message->body, sizeof(name)))
 			takeover_sticky_take_rule(&s->rules[i], p->message->fds[0]);
 	}

@@ -67,11 +67,14 @@ static int admission_join(struct lb_prefixes *ret, const struct lb_prefix *list,
 	return 0;
 }
 
-static int admission_build_acl(struct lb_acl **ret, const struct lb_rule_config *c)
+int lb_admission_build_acl(struct lb_acl **ret, const struct lb_rule_config *c)
 {
 	LB_AUTO(lb_prefixes_free) struct lb_prefixes allow = {}, deny = {};
-	int err = admission_join(&allow, c->allow_list, c->allow_list_count, &c->allow_file);
+	int err;
 
+	if (!admission_has_lists(c))
+		return 0;
+	err = admission_join(&allow, c->allow_list, c->allow_list_count, &c->allow_file);
 	if (!err)
 		err = admission_join(&deny, c->deny_list, c->deny_list_count, &c->deny_file);
 	if (!err)
@@ -81,10 +84,8 @@ static int admission_build_acl(struct lb_acl **ret, const struct lb_rule_config 
 
 int lb_admission_build(struct lb_rule *rule, const struct lb_rule_config *c)
 {
-	int err = 0;
+	int err = lb_admission_build_acl(&rule->acl, c);
 
-	if (admission_has_lists(c))
-		err = admission_build_acl(&rule->acl, c);
 	if (!err && c->rate_limit.enabled)
 		err = lb_rate_limit_new(&rule->rate_limit, &c->rate_limit);
 	return err;
@@ -149,8 +150,8 @@ int lb_admission_prepare(struct lb_admission_change *c, const struct lb_rule *ru
 {
 	int err = admission_check_shared(config, c->limits);
 
-	if (!err && admission_has_lists(config))
-		err = admission_build_acl(&c->acl, config);
+	if (!err)
+		err = lb_admission_build_acl(&c->acl, config);
 	if (!err && config->rate_limit.enabled && !rule->rate_limit)
 		err = lb_rate_limit_new(&c->rate_limit, &config->rate_limit);
 	if (!err && c->rate_limit)

@@ -28,6 +28,8 @@ int lb_admission_share(struct lb_rule *rule, const struct lb_rule_config *config
  */
 void lb_admission_share_connections(struct lb_rule *rule, const struct lb_rule_config *config,
 				    struct lb_limits *limits);
+/* Makes *ret the access lists of <config>, if it has any. Returns 0 or -ENOMEM. */
+int lb_admission_build_acl(struct lb_acl **ret, const struct lb_rule_config *config);
 /* Frees the lists and rates of <rule>, which no thread may use any more. NULL inside is fine. */
 void lb_admission_unbuild(struct lb_rule *rule);
 

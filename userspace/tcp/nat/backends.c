@@ -24,7 +24,10 @@
 #include "tcp/nat/record.h"
 #include "tcp/nat/rule_limits.h"
 
-/* Entries are found by a hash of rule and address, in one of so many chains. */
+/*
+ * Entries are found in one of so many chains: ours by the id of their backend, which outlasts a
+ * rename of the rule, and those of an earlier daemon by a hash of rule and address.
+ */
 #define CHAINS 16384u
 
 enum nat_state { NAT_FREE, NAT_EARLIER, NAT_OWNED, NAT_LEFT };
@@ -33,8 +36,8 @@ struct nat_entry {
 	/* Its rule and its backend, which is held. Both are set in OWNED and LEFT, and stay. */
 	struct lb_graft_owner owner;
 	uint32_t state;     /* atomic: enum nat_state */
-	uint32_t rule_hash; /* hash of the rule's name, also of an earlier daemon's rule */
-	uint32_t chain;     /* under the lock: backends_chain_of() */
+	uint32_t rule_hash; /* in EARLIER: hash of the rule's name */
+	uint32_t chain;     /* under the lock: the chain that it is in */
 	uint32_t next;      /* under the lock: 1 + the next entry of its chain; 0: none */
 	/* Worker 0. */
 	uint32_t failed[LB_NAT_FAILURE_MAX_]; /* how much of lb_nat_backend.failed is counted */
@@ -100,7 +103,7 @@ static uint32_t backends_chain_of(uint32_t rule_hash, const struct lb_nat_backen
 	return lb_hash_mix(addr ^ ((uint64_t)rule_hash << 16 | at->port)) % CHAINS;
 }
 
-/* The next three functions need the lock. */
+/* The next five functions need the lock. */
 
 static void backends_link_entry(struct lb_nat_backends *all, uint32_t index, uint32_t chain)
 {
@@ -118,33 +121,54 @@ static void backends_unlink_entry(struct lb_nat_backends *all, uint32_t index)
 	*link = all->entries[index].next;
 }
 
-/* Finds the entry for <b>: its own, that of an earlier daemon, or else a free one. */
-static int backends_find_entry(struct lb_nat_backends *all, uint32_t rule_hash,
-			       const struct lb_backend *b, uint32_t *index)
+/* Returns 1 + the entry of <b>; 0: it has none. */
+static uint32_t backends_find_own(const struct lb_nat_backends *all, const struct lb_backend *b)
 {
+	uint32_t link = all->chains[b->id % CHAINS];
+
+	while (link && all->entries[link - 1].owner.backend != b)
+		link = all->entries[link - 1].next;
+	return link;
+}
+
+/* Returns 1 + the entry that an earlier daemon had for <b> of <rule>; 0: it had none. */
+static uint32_t backends_find_inherited(const struct lb_nat_backends *all,
+					const struct lb_rule *rule, const struct lb_backend *b)
+{
+	uint32_t rule_hash = lb_hash_name(rule->former_name ?: rule->config->name), link;
 	struct lb_nat_backend at = {};
-	uint32_t chain;
-	int err;
 
 	backends_set_addr(&at, &b->addr);
-	chain = backends_chain_of(rule_hash, &at);
-	for (uint32_t link = all->chains[chain]; link; link = all->entries[link - 1].next) {
+	for (link = all->chains[backends_chain_of(rule_hash, &at)]; link;) {
 		const struct nat_entry *e = &all->entries[link - 1];
 
-		*index = link - 1;
-		if (backends_is_owned(e)
-			    ? e->owner.backend == b
-			    : e->rule_hash == rule_hash &&
-				      backends_is_at(lb_nat_backend(all->nat, *index), &b->addr))
-			return 0;
+		if (!backends_is_owned(e) && e->rule_hash == rule_hash &&
+		    backends_is_at(lb_nat_backend(all->nat, link - 1), &b->addr))
+			break;
+		link = e->next;
 	}
-	while (all->first_free < all->used &&
-	       backends_state_of(&all->entries[all->first_free]) != NAT_FREE)
-		all->first_free++;
-	*index = all->first_free;
-	err = lb_nat_make_backend(all->nat, *index);
+	return link;
+}
+
+/* Finds the entry for <b>: its own, that of an earlier daemon, or else a free one. */
+static int backends_find_entry(struct lb_nat_backends *all, const struct lb_rule *rule,
+			       const struct lb_backend *b, uint32_t *index)
+{
+	uint32_t link = backends_find_own(all, b) ?: backends_find_inherited(all, rule, b);
+	int err = 0;
+
+	if (link) {
+		*index = link - 1;
+		backends_unlink_entry(all, *index);
+	} else {
+		while (all->first_free < all->used &&
+		       backends_state_of(&all->entries[all->first_free]) != NAT_FREE)
+			all->first_free++;
+		*index = all->first_free;
+		err = lb_nat_make_backend(all->nat, *index);
+	}
 	if (!err)
-		backends_link_entry(all, *index, chain);
+		backends_link_entry(all, *index, b->id % CHAINS);
 	return err;
 }
 
@@ -172,8 +196,7 @@ static void backends_unshare_entry(struct lb_nat_backends *all, uint32_t index)
 }
 
 static void backends_fill_entry(struct lb_nat_backends *all, uint32_t index,
-				const struct lb_rule *rule, struct lb_backend *b,
-				uint32_t rule_hash)
+				const struct lb_rule *rule, struct lb_backend *b)
 {
 	struct lb_nat_backend *shared = lb_nat_backend(all->nat, index);
 	struct nat_entry *e = &all->entries[index];
@@ -189,7 +212,6 @@ static void backends_fill_entry(struct lb_nat_backends *all, uint32_t index,
 	    getrandom(&shared->cursor, sizeof(shared->cursor), GRND_NONBLOCK) < 0)
 		shared->cursor = 0;
 	e->owner = (struct lb_graft_owner){.rule = rule, .backend = lb_pool_hold(b)};
-	e->rule_hash = rule_hash;
 	memcpy(e->failed, shared->failed, sizeof(e->failed));
 	__atomic_store_n(&e->rest_s, 0, __ATOMIC_RELAXED);
 	if (!all->apart)
@@ -201,14 +223,14 @@ static void backends_fill_entry(struct lb_nat_backends *all, uint32_t index,
 int lb_nat_backends_add(struct lb_nat_backends *all, const struct lb_rule *rule,
 			struct lb_backend *b, uint32_t *index)
 {
-	uint32_t rule_hash = lb_hash_name(rule->config->name), i;
+	uint32_t i;
 	int err;
 
 	pthread_mutex_lock(&all->lock);
-	err = backends_find_entry(all, rule_hash, b, &i);
+	err = backends_find_entry(all, rule, b, &i);
 	if (!err) {
 		if (!backends_is_owned(&all->entries[i]))
-			backends_fill_entry(all, i, rule, b, rule_hash);
+			backends_fill_entry(all, i, rule, b);
 		__atomic_store_n(&all->entries[i].state, NAT_OWNED, __ATOMIC_RELEASE);
 		*index = i;
 	}

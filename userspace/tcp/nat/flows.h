@@ -47,7 +47,7 @@ void lb_nat_flows_note_masquerading(struct lb_nat_flows *f, bool possible);
  * Lets the worker of <account> serve <fd> as if a listener of the rule had accepted it. False: it
  * cannot, and the caller still has <fd>.
  */
-typedef bool (*lb_nat_admit_fn)(struct lb_account *account, uint32_t rule_hash, int fd,
+typedef bool (*lb_nat_admit_fn)(struct lb_account *account, uint32_t rule_index, int fd,
 				const struct lb_addr *client);
 
 /* Prepares the part of the worker with <shard>, once. It belongs to <f>. NULL for NULL. */

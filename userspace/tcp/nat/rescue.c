@@ -101,7 +101,7 @@ void lb_nat_rescue(struct lb_nat_shard *s, uint32_t entry)
 	rescue_withdraw(f, entry, side);
 	rescue_note_backend(f->nat, side, &c.peer);
 	lb_graft_socket_begin(fd);
-	if (s->admit(s->account, g->rule_hash, fd, &c.peer)) {
+	if (s->admit(s->account, side->rule, fd, &c.peer)) {
 		paid |= LB_NAT_RECORD; /* the session writes the line */
 	} else {
 		lb_graft_socket_reset_on_close(fd, true);

@@ -71,7 +71,8 @@ static void ring_on_record(struct lb_nat_shard *s, const struct lb_nat_record *r
 		return;
 	if (!owner) {
 		const struct lb_graft_owner lost = {
-			.rule = lb_flow_table_find_rule(s->table, r->rule_hash)};
+			.rule = lb_flow_table_find_rule(
+				s->table, (struct lb_rule_clues){.hash = r->rule_hash})};
 
 		lb_nat_record_end(s->account, f->nat, &lost, r);
 		return;

@@ -521,6 +521,21 @@ static void nat_enter_rate(struct lb_nat_rules *n, struct lb_rule *rule)
 	__atomic_store_n(&rule->nat_rates, n->env->nat, __ATOMIC_RELEASE);
 }
 
+/*
+ * The kernel files the tokens of clients under the rule's name. After a rename they go back to the
+ * daemon, so that nat_enter_rate() files them anew.
+ */
+static void nat_name_rule(struct lb_nat_rules *n, const struct lb_rule *rule)
+{
+	struct lb_nat_rule *entry = lb_nat_rule(n->env->nat, rule->index);
+	struct lb_nat_rate_target own = {.rule = rule->index, .limit = rule->rate_limit};
+	uint32_t hash = lb_hash_name(rule->config->name);
+
+	if (entry->name_hash != hash && rule->nat_rates && rule->rate_limit)
+		lb_nat_rate_copy(n->env->nat, &own, 1, lb_clock_ns());
+	entry->name_hash = hash;
+}
+
 /* The daemon has the tokens again of all rules that have left the path, or lost their limit. */
 static void nat_leave_rates(struct lb_nat_rules *n)
 {
@@ -566,7 +581,7 @@ static int nat_follow_rule(struct lb_nat_rules *n, struct lb_rule *rule)
 
 	if (err)
 		return err;
-	entry->name_hash = lb_hash_name(c->name);
+	nat_name_rule(n, rule);
 	entry->header = (uint8_t)c->proxy_protocol;
 	lb_nat_quotas_follow(n->env->nat, rule->index, c);
 	nat_enter_rate(n, rule);

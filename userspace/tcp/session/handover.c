@@ -13,6 +13,7 @@
 
 #include "base/cleanup.h"
 #include "flow/store.h"
+#include "rule/find.h"
 #include "rule/refusal.h"
 #include "tcp/session/connect.h"
 #include "tcp/session/connect_socket.h"
@@ -235,16 +236,15 @@ void lb_handover_sweep_end(struct lb_handover_sweep *sweep)
 const struct lb_rule *lb_handover_rule(const struct lb_rule *rules, size_t count,
 				       const struct lb_handover *h)
 {
-	for (size_t i = 0; i < count; i++) {
-		const struct lb_rule *rule = &rules[i];
+	struct lb_rule_clues clues = {.hash = lb_hash_name(h->rule), .server = h->backend_addr};
+	socklen_t size = sizeof(clues.listener);
+	const struct lb_rule *rule;
 
-		if (!rule->config || strcmp(rule->config->name, h->rule))
-			continue;
-		if (h->wait_until_ms)
-			return rule->of || lb_config_is_udp(rule->config) ? NULL : rule;
-		return lb_config_uses_tls(rule->config) ? NULL : rule;
-	}
-	return NULL;
+	(void)getsockname(h->leg[LB_LEG_CLIENT].fd, &clues.listener.sa, &size);
+	rule = lb_rule_find(rules, count, &clues);
+	if (!rule || (h->wait_until_ms ? rule->of != NULL : lb_config_uses_tls(rule->config)))
+		return NULL;
+	return rule;
 }
 
 static void handover_fill_pair(struct lb_pair *p, struct lb_handover *h)

@@ -145,13 +145,13 @@ void lb_listeners_visit_rules(struct lb_list *listeners,
 	}
 }
 
-bool lb_listeners_admit(struct lb_list *listeners, uint32_t rule_hash, int fd,
+bool lb_listeners_admit(struct lb_list *listeners, uint32_t rule_index, int fd,
 			const struct lb_addr *client)
 {
 	lb_list_for_each (node, listeners) {
 		struct lb_listener *l = listener_of(node);
 
-		if (lb_hash_name(l->rule->config->name) != rule_hash)
+		if (l->rule->index != rule_index)
 			continue;
 		lb_keepalive_replace(fd, &l->rule->config->timeouts);
 		return lb_accept_admit(&l->acceptor, fd, client);

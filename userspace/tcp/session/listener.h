@@ -62,8 +62,8 @@ void lb_listeners_hand_over(struct lb_list *listeners,
 void lb_listeners_hand(struct lb_list *listeners,
 		       const struct lb_rule *(*successor)(const struct lb_addr *addr, void *arg),
 		       void *arg);
-/* lb_accept_admit() at a listener of the rule whose name has <rule_hash>, if there is one. */
-bool lb_listeners_admit(struct lb_list *listeners, uint32_t rule_hash, int fd,
+/* lb_accept_admit() at a listener of the rule with <rule_index>, if there is one. */
+bool lb_listeners_admit(struct lb_list *listeners, uint32_t rule_index, int fd,
 			const struct lb_addr *client);
 /* lb_accept_freeze() for the listeners of rules with `sticky`. */
 void lb_listeners_freeze_sticky(struct lb_list *listeners, bool on);

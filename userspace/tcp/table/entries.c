@@ -317,6 +317,15 @@ void lb_graft_set_client(struct lb_graft *g, const struct lb_addr *client)
 	}
 }
 
+struct lb_rule_clues lb_graft_clues(const struct lb_graft *g)
+{
+	struct lb_rule_clues clues = {.hash = g->rule_hash};
+
+	lb_graft_own(g, LB_LEG_CLIENT, &clues.listener);
+	lb_graft_peer(g, LB_LEG_BACKEND, &clues.server);
+	return clues;
+}
+
 void lb_graft_own(const struct lb_graft *g, unsigned int leg, struct lb_addr *ret)
 {
 	const struct lb_graft_leg *out = &g->leg[leg ^ 1];

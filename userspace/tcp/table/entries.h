@@ -17,6 +17,7 @@
 #include "config/config.h"
 #include "flow/slots.h"
 #include "kernel/graft/table.h"
+#include "rule/find.h"
 #include "tcp/table/check/trust.h"
 
 struct lb_failed_tries;
@@ -145,6 +146,8 @@ void lb_graft_client(const struct lb_graft *g, struct lb_addr *ret);
 void lb_graft_set_client(struct lb_graft *g, const struct lb_addr *client);
 /* Our own address on leg <leg>. */
 void lb_graft_own(const struct lb_graft *g, unsigned int leg, struct lb_addr *ret);
+/* Returns what the flow tells of its rule. */
+struct lb_rule_clues lb_graft_clues(const struct lb_graft *g);
 /* Whether that address is the client's (`source: client`). */
 bool lb_graft_is_transparent(const struct lb_graft *g, unsigned int leg);
 /* Both ends of leg <leg>, for a socket of tcp/table/repair.h. */

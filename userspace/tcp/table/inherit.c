@@ -129,7 +129,7 @@ static int inherit_lose(struct lb_flow_table *ft, struct heritage *h, enum lb_re
 			unsigned int legs, int err)
 {
 	struct lb_graft *g = &h->c.g;
-	struct lb_graft_owner owner = {.rule = lb_flow_table_find_rule(ft, g->rule_hash)};
+	struct lb_graft_owner owner = {.rule = lb_flow_table_find_rule(ft, lb_graft_clues(g))};
 
 	owner.backend = inherit_backend_of(owner.rule, g);
 	if (h->c.failed.count || h->c.failed.more)
@@ -146,7 +146,7 @@ static int inherit_lose(struct lb_flow_table *ft, struct heritage *h, enum lb_re
 static bool inherit_is_refused(struct lb_flow_table *ft, const struct lb_graft *g,
 			       enum lb_reason *ret)
 {
-	const struct lb_rule *rule = lb_flow_table_find_rule(ft, g->rule_hash);
+	const struct lb_rule *rule = lb_flow_table_find_rule(ft, lb_graft_clues(g));
 	struct lb_backend *backend;
 	struct lb_addr client;
 	bool down;

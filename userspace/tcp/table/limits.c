@@ -53,6 +53,25 @@ void lb_flow_table_enter_limits(struct lb_flow_table *ft, uint32_t entry)
 	lb_flow_table_count_client(ft, entry);
 }
 
+/* The next daemon and other nodes look for the flow's rule by its present name. */
+static void limits_name_rule(struct lb_flow_table *ft, uint32_t entry)
+{
+	const struct lb_rule *rule = table_owner_of(ft, entry)->rule;
+
+	if (rule)
+		table_entry_of(ft, entry)->rule_hash = lb_hash_name(rule->config->name);
+}
+
+/* Returns the backend of the flow with <clues> in <rule>, with a reference; or NULL. */
+static struct lb_backend *limits_adopt_backend(const struct lb_rule *rule,
+					       const struct lb_rule_clues *clues)
+{
+	char name[LB_ADDR_STR_MAX];
+
+	lb_addr_format(&clues->server, name);
+	return rule ? lb_pool_adopt(rule->pool, rule->config, name, &clues->server) : NULL;
+}
+
 /* <adopted>: this daemon has not seen the flow begin, so a sticky client may be new to it. */
 static void limits_enter(struct lb_flow_table *ft, uint32_t entry, const struct lb_rule *rule,
 			 struct lb_backend *backend, bool adopted)
@@ -61,6 +80,7 @@ static void limits_enter(struct lb_flow_table *ft, uint32_t entry, const struct 
 	const struct lb_addr client = limits_client_of(ft, entry);
 
 	owner->slots = (struct lb_flow_slots){.rule = rule};
+	limits_name_rule(ft, entry);
 	lb_slots_hold_sticky(&owner->slots, &client, adopted ? backend : NULL);
 	lb_slots_adopt(&owner->slots, backend);
 	if (!owner->client_waits)
@@ -84,20 +104,40 @@ void lb_flow_table_enter(struct lb_flow_table *ft, uint32_t entry, const struct 
 void lb_flow_table_enter_unknown(struct lb_flow_table *ft, uint32_t entry)
 {
 	struct lb_graft *g = lb_graft_table_entry(ft->grafts->table, entry);
-	const struct lb_rule *rule = lb_flow_table_find_rule(ft, g->rule_hash);
-	struct lb_backend *backend = NULL;
-	char name[LB_ADDR_STR_MAX];
-	struct lb_addr peer;
+	const struct lb_rule_clues clues = lb_graft_clues(g);
+	const struct lb_rule *rule = lb_flow_table_find_rule(ft, clues);
+	struct lb_backend *backend = limits_adopt_backend(rule, &clues);
 
 	if (g->owner == LB_GRAFT_BY_PROGRAM)
 		__atomic_fetch_or(&g->leg[LB_LEG_CLIENT].flags, LB_GRAFT_BEGAN_AS_NAT,
 				  __ATOMIC_RELAXED);
-	lb_graft_peer(g, LB_LEG_BACKEND, &peer);
-	if (rule)
-		backend =
-			lb_pool_adopt(rule->pool, rule->config, lb_addr_format(&peer, name), &peer);
 	limits_enter(ft, entry, rule, backend, true);
 	lb_pool_put(&backend);
+}
+
+/* An upgrade has dropped the rule of the flow in <entry>. A reload may have brought it back. */
+static void limits_find_lost_rule(struct lb_flow_table *ft, uint32_t entry)
+{
+	const struct lb_rule_clues clues = lb_graft_clues(table_entry_of(ft, entry));
+	struct lb_graft_owner *owner = table_owner_of(ft, entry);
+	const struct lb_addr client = limits_client_of(ft, entry);
+	struct lb_backend *backend;
+
+	owner->rule = lb_flow_table_find_rule(ft, clues);
+	if (!owner->rule)
+		return;
+	backend = limits_adopt_backend(owner->rule, &clues);
+	lb_slots_adopt_all(&owner->slots, backend, &client);
+	lb_pool_put(&backend);
+	lb_account_open(ft->opts.account, owner->rule, 1);
+	lb_account_sni_route(ft->opts.account, owner->rule, 1);
+}
+
+void lb_flow_table_follow_names(struct lb_flow_table *ft, uint32_t entry)
+{
+	if (!table_owner_of(ft, entry)->rule)
+		limits_find_lost_rule(ft, entry);
+	limits_name_rule(ft, entry);
 }
 
 struct lb_flow_slots lb_flow_table_release_away(struct lb_flow_table *ft, uint32_t entry)

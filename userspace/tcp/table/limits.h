@@ -21,6 +21,8 @@ void lb_flow_table_enter(struct lb_flow_table *ft, uint32_t entry, const struct 
  * no configuration any more. So it can still be named, and drained.
  */
 void lb_flow_table_enter_unknown(struct lb_flow_table *ft, uint32_t entry);
+/* Follows LB_FLOW_NEW_NAMES: the flow's rule may have another name, or be back. */
+void lb_flow_table_follow_names(struct lb_flow_table *ft, uint32_t entry);
 /*
  * Counts a flow for its client that has entered with lb_graft_owner.client_waits, and was claimed
  * from the path `nat` since. The client's count never has the flow twice.

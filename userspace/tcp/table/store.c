@@ -180,7 +180,10 @@ static bool table_close(const struct lb_flow_ref *f, enum lb_reason reason)
 
 static void table_follow(const struct lb_flow_ref *f, unsigned int changes)
 {
-	lb_flow_table_count_client(table_of(f->store), f->index);
+	if (changes & LB_FLOW_NEW_NAMES)
+		lb_flow_table_follow_names(table_of(f->store), f->index);
+	if (changes & LB_FLOW_NEW_CLIENT_LIMIT)
+		lb_flow_table_count_client(table_of(f->store), f->index);
 }
 
 static bool table_can_copy(const struct lb_flow_ref *f)
@@ -212,7 +215,7 @@ const struct lb_flow_store_ops lb_flow_table_store_ops = {
 	.cut = table_cut,
 	.close = table_close,
 	.follow = table_follow,
-	.follows = LB_FLOW_NEW_CLIENT_LIMIT,
+	.follows = LB_FLOW_NEW_CLIENT_LIMIT | LB_FLOW_NEW_NAMES,
 	.copy = table_copy,
 	.inherit = table_inherit,
 	.forget = table_forget,

@@ -29,13 +29,10 @@ void lb_flow_table_count_bytes(struct lb_flow_table *ft, uint32_t entry)
 			     table_entry_of(ft, entry));
 }
 
-/*
- * Finds a rule by the hash of its name. A reload that removes a rule leaves an element without
- * config, also in front of other rules.
- */
-const struct lb_rule *lb_flow_table_find_rule(const struct lb_flow_table *ft, uint32_t hash)
+const struct lb_rule *lb_flow_table_find_rule(const struct lb_flow_table *ft,
+					      struct lb_rule_clues clues)
 {
-	return lb_rule_find_by_hash(ft->opts.rules, ft->opts.rules_count, hash);
+	return lb_rule_find(ft->opts.rules, ft->opts.rules_count, &clues);
 }
 
 void lb_flow_table_cut_one(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason)

@@ -133,7 +133,8 @@ void lb_flow_table_adopt_rest(struct lb_flow_table *ft);
 /* Returns how many flows of other daemons the flow table has adopted so far. */
 uint32_t lb_flow_table_adopted(const struct lb_flow_table *ft);
 
-/* Finds the rule whose name has this hash; NULL: there is none any more. */
-const struct lb_rule *lb_flow_table_find_rule(const struct lb_flow_table *ft, uint32_t hash);
+/* lb_rule_find() among the rules of <ft>. */
+const struct lb_rule *lb_flow_table_find_rule(const struct lb_flow_table *ft,
+					      struct lb_rule_clues clues);
 
 #endif

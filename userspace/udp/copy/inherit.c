@@ -216,7 +216,7 @@ static int udp_inherit_clear_client(struct inherit *in)
 
 /* --- a new entry ------------------------------------------------------------------------------ */
 
-/* As after a restart, the rule must have kept its name and its address. Returns 0 or -errno. */
+/* As after a restart, the flow belongs to the rule at its address. Returns 0 or -errno. */
 static int udp_inherit_find_backend(struct inherit *in)
 {
 	const struct lb_udp_record *r = &in->record;
@@ -224,8 +224,7 @@ static int udp_inherit_find_backend(struct inherit *in)
 	const struct lb_addr peer = lb_udp_key_peer(&r->key[LB_LEG_BACKEND]);
 	const struct lb_udp_listener *l = lb_udp_listener_at(in->udp, &own);
 
-	if (!l || lb_hash_name(l->rule->config->name) != r->rule ||
-	    l->rule->config->udp.per_datagram)
+	if (!l || l->rule->config->udp.per_datagram)
 		return udp_inherit_lose(in, LB_REASON_DRAINED, -ENOENT);
 	in->rule = l->rule;
 	in->backend = lb_udp_adopt_backend(in->rule, r->backend_hash, &peer);

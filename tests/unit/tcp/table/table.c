@@ -562,6 +562,22 @@ static void a_flow_of_a_rule_that_is_gone_lives_on_without_a_name(void **state)
 	assert_non_null(strstr(fx.line, " rule=- client=192.0.2.9:4000 backend=192.0.2.1:80 "));
 }
 
+static void a_flow_finds_its_renamed_rule_by_the_address(void **state)
+{
+	struct lb_graft *g = graft(2);
+	const uint32_t hash = g->rule_hash++;
+	struct lb_listen_config at;
+
+	lb_graft_own(g, LB_LEG_CLIENT, &at.addr);
+	at.port_max = lb_addr_port(&at.addr);
+	fx.config.listen_on = &at;
+	fx.config.listen_on_count = 1;
+	start();
+	assert_int_equal(fx.counters[0].active, 1);
+	assert_int_equal(g->rule_hash, hash);
+	fx.config.listen_on_count = 0;
+}
+
 /* A reload that removes a rule leaves its index free, so the rules behind it keep theirs. */
 static void a_flow_finds_its_rule_behind_one_that_was_removed(void **state)
 {
@@ -732,6 +748,7 @@ int main(void)
 		TEST(a_new_daemon_takes_over_what_is_grafted),
 		TEST(what_ended_while_no_daemon_ran_is_written_down),
 		TEST(a_flow_of_a_rule_that_is_gone_lives_on_without_a_name),
+		TEST(a_flow_finds_its_renamed_rule_by_the_address),
 		TEST(a_flow_finds_its_rule_behind_one_that_was_removed),
 		TEST(what_was_about_to_be_left_is_taken_over),
 		TEST(what_was_not_grafted_yet_died_with_its_daemon),

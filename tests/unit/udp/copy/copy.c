@@ -470,10 +470,10 @@ static void a_flow_that_cannot_go_on_is_logged_with_its_bytes(void **state)
 	struct lb_addr taken;
 	int other_program = bind_any(&taken);
 
-	r.rule++;
+	r.key[LB_LEG_CLIENT].own_port++;
 	assert_int_equal(inherit(r), -ENOENT);
 	assert_logged(1, "reason=drained");
-	r.rule--;
+	r.key[LB_LEG_CLIENT].own_port--;
 	r.key[LB_LEG_BACKEND].own_port = taken.in4.sin_port;
 	assert_int_equal(inherit(r), -EADDRINUSE);
 	assert_logged(2, "reason=no_port");
@@ -481,6 +481,7 @@ static void a_flow_that_cannot_go_on_is_logged_with_its_bytes(void **state)
 	assert_int_equal(lb_udp_report(udp).entries, 0);
 	meta.entries = 1;
 	r = theirs(HERE);
+	r.rule++; /* another name of the rule is no obstacle */
 	inherited(r);
 	r.key[LB_LEG_CLIENT].peer_port++;
 	r.key[LB_LEG_BACKEND].own[3] = htonl(INADDR_LOOPBACK + 1);
