@@ -227,6 +227,22 @@ def test_changes_of_host_names_survive_also_without_an_address(net, daemon):
         wait_until(lambda: states() == before, 20, states)
 
 
+def test_each_address_keeps_its_deadline_where_the_file_drains_a_host_name(net, daemon):
+    records = {"h.test": [("A", 1, "10.81.1.2"), ("A", 1, "10.81.1.3")]}
+    resolve = {"server": f"{dns.SERVER}:8652", "addresses": "all", "family": "ipv4"}
+    with contextlib.closing(dns.Zone(net, records, 8652)), \
+            daemon(config([{"addr": "h.test:80", "drain": True}], resolve=resolve)) as d:
+        def spared():
+            return [b["address"] for b in d.ctl("backends")["backends"]
+                    if b["drain"]["cut_in_ms"] is None]
+        d.ctl("drain", "web", "10.81.1.3:80", "--deadline", "never")
+        d.crash()
+        d.start()
+        assert spared() == ["10.81.1.3:80"]
+        d.ctl("revert")
+        assert not spared() and d.lbctl("changes").stdout == NOTHING
+
+
 def test_the_drain_of_an_address_outlasts_its_absence_from_dns(net, daemon):
     one, both = [("A", 1, "10.81.1.2")], [("A", 1, "10.81.1.2"), ("A", 1, "10.81.1.3")]
     records = {"h.test": both}

@@ -9,6 +9,7 @@ import os
 import signal
 import socket
 import threading
+import time
 
 import pytest
 
@@ -200,6 +201,19 @@ def test_a_node_without_an_heir_waits_for_all_flows(folder):
         site.assert_talk(flows)
         site.finish(flows)
         assert one.daemon.lbctl("leave").stdout.endswith("this node may be switched off\n")
+
+
+def test_a_leave_keeps_an_idle_flow_until_its_wait_nearly_ends(folder):
+    """The steps after the last flow get 12 s of the wait."""
+    with Site(folder, count=2, kinds=("nat",), heirs=False) as site:
+        one, two = site.nodes
+        idle, = site.open(at=one)
+        wait_survival(one, 0, no_heir=1)
+        site.route(two)
+        idle.quiet = True
+        began = time.monotonic()
+        assert one.daemon.ctl("leave", "--wait", "22s")["leave"]["closed"] == 1
+        assert time.monotonic() - began > 8
 
 
 def test_only_clients_of_a_shared_address_hold_up_a_leave(folder):

@@ -134,7 +134,7 @@ def test_the_next_daemon_finishes_a_drain(net, daemon, family, echo, carrier):
     d = daemon(config(one("r", 0, (0, 1), acceleration=carrier, timeouts=DRAIN))).start()
     flows = [Flow(net) for _ in range(4)]
     assert {flow.at for flow in flows} == {0, 1}
-    d.ctl("drain", "r", addr(0), "--deadline", "60s")
+    d.ctl("drain", "r", addr(0), "--deadline", "60s", "--close-idle", "5s")
     family(take_over(d))
     wait_ended(d)
     for flow in flows:
@@ -152,7 +152,7 @@ def test_the_next_daemon_finishes_the_drain_of_a_removed_backend(net, daemon, fa
     before, after = (config(one(back=(i,), acceleration=carrier, timeouts=DRAIN)) for i in (0, 1))
     d = daemon(before).start()
     flow = Flow(net)
-    d.ctl("drain", "r", addr(0), "--deadline", "60s")
+    d.ctl("drain", "r", addr(0), "--deadline", "60s", "--close-idle", "5s")
     if by == "reload":
         reload(d, after)
     new = family(take_over(d, after))

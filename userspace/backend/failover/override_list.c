@@ -104,12 +104,6 @@ static json_t *overrides_time(uint64_t ms, uint64_t from_ms)
 				    : json_integer((json_int_t)(from_ms + ms));
 }
 
-/* Whether a command waits for flows of <r>. */
-static bool overrides_is_awaited(const struct lb_drain_report *r)
-{
-	return r->terms.wait_ms && (r->flows || r->sticky);
-}
-
 /* Adds the terms of the drain of <b>. If it drains <as_usual>, only those that a command gave. */
 static void overrides_put_terms(struct call *c, json_t *item, const struct lb_backend *b,
 				bool as_usual)
@@ -119,7 +113,7 @@ static void overrides_put_terms(struct call *c, json_t *item, const struct lb_ba
 
 	if (!overrides_report(c, b, &r))
 		return;
-	if (overrides_is_awaited(&r))
+	if (r.terms.wait_ms)
 		overrides_put(c, item, "wait_until_ms", overrides_time(r.terms.wait_ms, now));
 	if (as_usual && !r.ordered)
 		return;
@@ -131,14 +125,21 @@ static void overrides_put_terms(struct call *c, json_t *item, const struct lb_ba
 		overrides_put(c, item, "close_idle_ms", overrides_time(r.terms.idle_ms, 0));
 }
 
-/* Whether the file drains <e>, and a command has a say in the drain of its backend <b>. */
-static bool overrides_has_terms(const struct call *c, const struct lb_pool_entry *e,
-				const struct lb_backend *b)
+/*
+ * Whether the file drains <t>, and a command has a say in that drain. Each address of a host name
+ * has its own item for this.
+ */
+static bool overrides_has_terms(const struct call *c, const struct lb_target *t)
 {
+	const struct lb_pool_entry *e = t->entry ?: t->one->entry;
 	struct lb_drain_report r;
+	struct lb_addr addr;
 
-	return e->config.drain && overrides_report(c, b, &r) &&
-	       (r.ordered || overrides_is_awaited(&r));
+	if (!e->config.drain || !overrides_report(c, t->one, &r))
+		return false;
+	if (lb_server_addr_parse(e->config.addr, &addr) ? t->entry != NULL : !t->entry)
+		return false;
+	return r.ordered || (r.terms.wait_ms && (r.flows || r.sticky));
 }
 
 /* Adds an item for <t>, which has the bits <out> in place of <usual>. <weight> 0: the usual one. */
@@ -153,7 +154,7 @@ static void overrides_add(struct call *c, const struct lb_target *t, uint8_t out
 
 	if ((out ^ usual) & LB_BACKEND_DRAINS)
 		overrides_put(c, item, "drain", json_boolean(out & LB_BACKEND_DRAINS));
-	if (out & LB_BACKEND_DRAINS && (!(usual & LB_BACKEND_DRAINS) || e->config.drain))
+	if (out & ~usual & LB_BACKEND_DRAINS || overrides_has_terms(c, t))
 		overrides_put_terms(c, item, t->one, usual & LB_BACKEND_DRAINS);
 	if ((out ^ usual) & LB_BACKEND_DISABLED)
 		overrides_put(c, item, "disabled", json_boolean(out & LB_BACKEND_DISABLED));
@@ -169,9 +170,10 @@ static void overrides_list_address(struct call *c, const struct lb_rule *rule, s
 {
 	uint8_t out = b->out & LB_BACKEND_OVERRIDDEN;
 	bool weighed = lb_backend_has_own_weight(b);
+	const struct lb_target t = {.rule = rule, .one = b};
 
-	if (out != b->entry->out || weighed)
-		overrides_add(c, &(struct lb_target){.rule = rule, .one = b}, out, b->entry->out,
+	if (out != b->entry->out || weighed || overrides_has_terms(c, &t))
+		overrides_add(c, &t, out, b->entry->out,
 			      weighed ? b->whole_weight / b->part / LB_WEIGHT_UNIT : 0);
 }
 
@@ -186,7 +188,7 @@ static void overrides_list_rule(struct call *c, struct lb_rule *rule)
 			continue;
 		t = overrides_target(rule, e);
 		if (e->out == overrides_out_in_file(e) && weight == e->config.weight &&
-		    !overrides_has_terms(c, e, t.one))
+		    !overrides_has_terms(c, &t))
 			continue;
 		overrides_add(c, &t, e->out, overrides_out_in_file(e),
 			      weight == e->config.weight ? 0 : weight);
@@ -428,10 +430,13 @@ static bool overrides_is_weighed(const struct lb_target *t)
 /* Drains <t> as the file says. */
 static void overrides_revert_drain(struct call *c, const struct lb_target *t)
 {
+	bool differs = !lb_target_is(t, LB_BACKEND_DRAINS, true);
 	struct lb_drain_report r;
 
-	if (lb_target_is(t, LB_BACKEND_DRAINS, true) &&
-	    !(overrides_report(c, t->one, &r) && r.ordered))
+	for (uint32_t i = 0; i < t->count; i++)
+		differs |= lb_target_has(t, t->all[i]) && overrides_report(c, t->all[i], &r) &&
+			   r.ordered;
+	if (!differs)
 		return;
 	if (lb_override_drain(c->backends, t, lb_drain_terms_of_file(t->rule)))
 		c->err = -ENOMEM;
