@@ -254,69 +254,6 @@ size_t lb_bans_lift(struct lb_service *s, const struct lb_prefix *prefix, const 
 	return lb_bans_unban(s, prefix, rule, "");
 }
 
-/* --- renamed rules ---------------------------------------------------------------------------- */
-
-struct renaming {
-	struct lb_bans *b;
-	const struct lb_renames *renames;
-	int err;
-};
-
-static bool bans_note_renamed(void *arg, const struct lb_ban *ban)
-{
-	struct renaming *r = arg;
-	struct lb_ban moved = *ban;
-
-	moved.rule = ban->rule ? lb_renames_now(r->renames, ban->rule) : NULL;
-	if (moved.rule && moved.rule != ban->rule &&
-	    (lb_ban_list_put(r->b->renamed[0], ban) < 0 ||
-	     lb_ban_list_put(r->b->renamed[1], &moved) < 0))
-		r->err = -ENOMEM;
-	return !r->err;
-}
-
-static bool bans_put_renamed(void *arg, const struct lb_ban *ban)
-{
-	struct renaming *r = arg;
-	int put = bans_put(r->b, ban);
-
-	r->err = MIN(put, 0);
-	return !r->err;
-}
-
-void lb_bans_begin_rename(struct lb_service *s, const struct lb_renames *renames)
-{
-	struct renaming r = {.b = s->bans, .renames = renames};
-	struct lb_bans *b = s->bans;
-
-	if (!renames->now)
-		return;
-	pthread_mutex_lock(&b->lock);
-	r.err = lb_ban_list_new(&b->renamed[0]) ?: lb_ban_list_new(&b->renamed[1]);
-	if (!r.err)
-		lb_ban_list_each(b->list, bans_note_renamed, &r);
-	if (!r.err)
-		lb_ban_list_each(b->renamed[1], bans_put_renamed, &r);
-	pthread_mutex_unlock(&b->lock);
-	if (!r.err)
-		return;
-	lb_warn("reload: some bans stay with the old names of their rules: %s", strerror(-r.err));
-	lb_ban_list_free(&b->renamed[0]);
-}
-
-void lb_bans_end_rename(struct lb_service *s)
-{
-	struct lb_bans *b = s->bans;
-
-	if (b->renamed[0])
-		bans_remove(NULL, (struct removal){.b = b,
-						   .by_ms = LB_BAN_FOREVER,
-						   .only = b->renamed[0],
-						   .kept = b->renamed[1]});
-	lb_ban_list_free(&b->renamed[0]);
-	lb_ban_list_free(&b->renamed[1]);
-}
-
 /* --- saving ----------------------------------------------------------------------------------- */
 
 static void bans_on_save(struct lb_timer *t)
@@ -583,6 +520,68 @@ int lb_bans_import(struct lb_service *s, const json_t *bans)
 	bans_remove(NULL, (struct removal){.b = s->bans, .by_ms = LB_BAN_FOREVER, .kept = fresh});
 	lb_ban_list_each(fresh, bans_import_one, &import);
 	return import.err;
+}
+
+/* --- renamed rules ---------------------------------------------------------------------------- */
+
+struct renaming {
+	struct lb_bans *b;
+	const struct lb_renames *renames;
+	json_t *found; /* the bans of renamed rules; NULL: out of memory */
+	int err;
+};
+
+static bool bans_find_renamed(void *arg, const struct lb_ban *ban)
+{
+	struct renaming *r = arg;
+	const char *now = ban->rule ? lb_renames_now(r->renames, ban->rule) : NULL;
+
+	return !now || now == ban->rule || bans_export_one((void *)&r->found, ban);
+}
+
+static bool bans_put_renamed(void *arg, const struct lb_ban *ban)
+{
+	struct renaming *r = arg;
+	int put = bans_put(r->b, ban);
+
+	r->err = MIN(put, 0);
+	return !r->err;
+}
+
+void lb_bans_begin_rename(struct lb_service *s, const struct lb_renames *renames)
+{
+	struct renaming r = {.b = s->bans, .renames = renames};
+	struct lb_bans *b = s->bans;
+
+	if (!renames->now)
+		return;
+	pthread_mutex_lock(&b->lock);
+	r.found = json_array();
+	lb_ban_list_each(b->list, bans_find_renamed, &r);
+	r.err = r.found ? bans_read(&b->renamed[0], r.found, 0) : -ENOMEM;
+	lb_renames_apply(renames, r.found);
+	r.err = r.err ?: bans_read(&b->renamed[1], r.found, 0);
+	json_decref(r.found);
+	if (!r.err)
+		lb_ban_list_each(b->renamed[1], bans_put_renamed, &r);
+	pthread_mutex_unlock(&b->lock);
+	if (!r.err)
+		return;
+	lb_warn("reload: some bans stay with the old names of their rules: %s", strerror(-r.err));
+	lb_ban_list_free(&b->renamed[0]);
+}
+
+void lb_bans_end_rename(struct lb_service *s)
+{
+	struct lb_bans *b = s->bans;
+
+	if (b->renamed[0])
+		bans_remove(NULL, (struct removal){.b = b,
+						   .by_ms = LB_BAN_FOREVER,
+						   .only = b->renamed[0],
+						   .kept = b->renamed[1]});
+	lb_ban_list_free(&b->renamed[0]);
+	lb_ban_list_free(&b->renamed[1]);
 }
 
 /* --- a takeover ------------------------------------------------------------------------------- */

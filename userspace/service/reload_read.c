@@ -64,7 +64,7 @@ static int read_follow(struct following *f, const struct lb_service *s,
 	int err;
 
 	for (size_t i = 0; i < s->rules_count; i++)
-		any = any || lb_service_is_gone(s, i);
+		any = any || (s->rules[i].config && lb_service_is_gone(s, i));
 	if (!any)
 		return 0;
 	err = lb_rule_recognise(&k, s, fresh) ?: lb_renames_of(&renames, &k);

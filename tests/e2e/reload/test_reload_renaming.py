@@ -3,6 +3,9 @@
 A rule or route that is renamed, merged or brought back by a rollback keeps its connections and what
 lbctl has changed, also across an upgrade or a crash. A reload tells what it cuts.
 """
+import contextlib
+import time
+
 import pytest
 
 from lbtest import lane as lanes, takeover
@@ -10,6 +13,7 @@ from lbtest.daemon import without_leases
 from lbtest.net import CLIENT_ADDR, LB_ADDR
 from lbtest.process import wait_until
 from lbtest.reloading import LISTEN, Flow, addr, config, echo, one, wait_carried  # echo: a fixture
+from lbtest.versions import releases, with_version
 
 HOUR = 3600000
 BANNED = "192.0.2.7"
@@ -91,6 +95,53 @@ def test_a_renamed_rule_keeps_its_flows_and_changes(daemon, net, echo, path, rou
         check_kept(d, title("e"), flow)
     flow.end()
     d.stop()
+
+
+@releases("changes")
+def test_flows_of_a_renamed_rule_pass_to_and_from_an_older_version(daemon, net, echo, release):
+    def named(nat, relay):
+        made = with_names("nat", nat, relay)
+        made["rules"][1]["acceleration"] = "relay"
+        return made
+
+    def check(*names):
+        assert sorted(f["rule"] for f in d.live_flows()) == list(names)
+        for f in flows:
+            f.exchange()
+
+    old = with_version(daemon(named("a", "b")), release).start()
+    flows = [Flow(net, 0), Flow(net, 1)]
+    d = takeover.take_over(old, named("c", "d"))
+    takeover.wait_ended(old)
+    check("c", "d")
+    told(d, named("e", "f"))
+    old, d = d, with_version(takeover.successor(d), release).start()
+    takeover.wait_ended(old)
+    check("e", "f")
+    for f in flows:
+        f.end()
+    d.stop()
+
+
+def test_a_rename_gives_clients_no_new_tokens(daemon, net, echo):
+    def named(name):
+        return without_leases(config(one(name, acceleration="nat", rate_limit={
+            "enabled": True, "connections_per_second": 1, "burst": 20, "refuse": "reset"})))
+
+    def served():
+        count = 0
+        with contextlib.suppress(ConnectionError, AssertionError):
+            while True:
+                Flow(net).end()
+                count += 1
+        return count
+
+    with daemon(named("a")) as d:
+        lanes.skip_without("nat", d)
+        began, count = time.monotonic(), served()
+        told(d, named("b"))
+        count += served()
+        assert 20 <= count <= 21 + time.monotonic() - began
 
 
 def test_a_rollback_finds_the_state_of_a_rule_without_flows(daemon, net, echo):

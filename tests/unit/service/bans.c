@@ -156,6 +156,24 @@ static void all_bans_follow_if_the_changes_are_unknown(void **state)
 
 #define TEST(f) cmocka_unit_test_setup_teardown(f, set_up, tear_down)
 
+static void the_bans_of_two_rules_swap_with_their_names(void **state)
+{
+	json_auto_t *swap = json_pack("{s:s,s:s}", "a", "b", "b", "a");
+
+	assert_int_equal(import("[{\"prefix\":\"10.0.0.1\",\"rule\":\"a\"},"
+				"{\"prefix\":\"10.0.0.2\",\"rule\":\"a\",\"by\":\"x\"},"
+				"{\"prefix\":\"10.0.0.2\",\"rule\":\"b\",\"by\":\"x\"},"
+				"{\"prefix\":\"10.0.0.3\",\"rule\":\"c\"}]"),
+			 0);
+	lb_bans_begin_rename(&service, &(struct lb_renames){swap, swap});
+	assert_int_equal(lb_bans_count(&service, "a"), 2);
+	assert_int_equal(lb_bans_count(&service, "b"), 2);
+	lb_bans_end_rename(&service);
+	assert_int_equal(lb_bans_count(&service, "a"), 1);
+	assert_int_equal(lb_bans_count(&service, "b"), 2);
+	assert_int_equal(lb_bans_count(&service, "c"), 1);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -164,6 +182,7 @@ int main(void)
 		TEST(all_bans_follow_if_the_changes_are_unknown),
 		TEST(a_damaged_import_changes_nothing),
 		TEST(lifting_the_bans_of_a_rule_leaves_those_of_all_rules),
+		TEST(the_bans_of_two_rules_swap_with_their_names),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
