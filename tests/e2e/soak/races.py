@@ -44,7 +44,10 @@ def cluster(number):
 
 
 def config(pair, turn):
-    """Each turn changes every rule. Every other one lacks a rule, a route and a backend."""
+    """
+    Each turn changes every rule, and renames a route. Every other one lacks a rule, a route and a
+    backend.
+    """
     odd = turn % 2
     backends = [{"addr": addr, "weight": 1 + (turn + i) % 3}
                 for i, addr in enumerate(BACKENDS[:3 - odd])]
@@ -66,7 +69,8 @@ def config(pair, turn):
         "accepted": {**ACCEPTED, "rate_limit": {**limits["rate_limit"], "cluster": True}},
         "tls": {"tls": {"enabled": True, **pair.config()}},
         "sni": {"backends": to_tls,
-                "sni": [{"name": f"route-{odd}", "names": [NAME], "backends": to_tls}]},
+                "sni": [{"name": f"route-{odd}", "names": [NAME], "backends": to_tls},
+                        {"names": ["unused.example"], "backends": to_tls}][:2 - odd]},
         "udp-relay": {"protocol": "udp", "acceleration": "relay", **limits, **sticky},
         "udp-graft": {"protocol": "udp", "acceleration": "graft"},
     }
