@@ -26,6 +26,7 @@
 #define PATIENCE_S 1
 
 static bool passed_on;
+static int held = -1; /* see lb_notify_hold() */
 
 /* Makes a socket address of a path, or of an abstract name that begins with '@'. 0 or -EINVAL. */
 static int notify_address_of(const char *name, struct sockaddr_un *addr, socklen_t *len)
@@ -42,24 +43,32 @@ static int notify_address_of(const char *name, struct sockaddr_un *addr, socklen
 	return 0;
 }
 
-static int notify_send_to(const char *name, const struct msghdr *message)
+/* Returns a socket that sends to <name>, or -errno. */
+static int notify_connect(const char *name)
 {
 	const struct timeval patience = {.tv_sec = PATIENCE_S};
 	LB_AUTO_CLOSE int fd = -1;
 	struct sockaddr_un addr;
-	socklen_t addr_len;
-	struct msghdr to = *message;
-	int err = notify_address_of(name, &addr, &addr_len);
+	socklen_t len;
+	int err = notify_address_of(name, &addr, &len);
 
 	if (err)
 		return err;
-	to.msg_name = &addr;
-	to.msg_namelen = addr_len;
 	fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
 	if (fd < 0 || setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &patience, sizeof(patience)) ||
-	    sendmsg(fd, &to, MSG_NOSIGNAL) < 0)
+	    connect(fd, (const struct sockaddr *)&addr, len))
 		return -errno;
-	return 0;
+	return LB_TAKE_FD(fd);
+}
+
+static int notify_send_to(const char *name, const struct msghdr *message)
+{
+	LB_AUTO_CLOSE int fresh = notify_connect(name);
+	int fd = fresh == -EACCES && held >= 0 ? held : fresh;
+
+	if (fd < 0)
+		return fd;
+	return sendmsg(fd, message, MSG_NOSIGNAL) < 0 ? -errno : 0;
 }
 
 /* Returns the name of the manager's socket; NULL: no manager listens to this process. */
@@ -73,6 +82,14 @@ static const char *notify_socket(void)
 bool lb_notify_is_heard(void)
 {
 	return notify_socket();
+}
+
+void lb_notify_hold(void)
+{
+	const char *name = notify_socket();
+
+	if (name && held < 0)
+		held = notify_connect(name);
 }
 
 void lb_notify_die_with_parent(bool on)
@@ -230,10 +247,7 @@ int lb_notify_receive(int fd, struct lb_notification *n)
 
 bool lb_notify_is_bound(const char *path)
 {
-	LB_AUTO_CLOSE int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
-	struct sockaddr_un addr;
-	socklen_t len;
+	LB_AUTO_CLOSE int fd = notify_connect(path);
 
-	return fd >= 0 && !notify_address_of(path, &addr, &len) &&
-	       !connect(fd, (const struct sockaddr *)&addr, len);
+	return fd >= 0;
 }

@@ -27,6 +27,8 @@ int lb_notify_fds(const char *text, const int *fds, size_t count);
 #define LB_NOTIFY_TEXT_MAX 512
 /* Waits until the manager has acted on all that was sent, for a second at most. */
 void lb_notify_barrier(void);
+/* Keeps a connection to the manager, for a time when this process may no longer use its path. */
+void lb_notify_hold(void);
 
 /* Whether a service manager has this process as its main process. Any thread. */
 bool lb_notify_is_heard(void);

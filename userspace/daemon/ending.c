@@ -226,12 +226,13 @@ static void ending_drain(struct lb_run *r)
 }
 
 /* At a stop systemd must not keep the listeners, because no next daemon would serve them. */
-static void ending_leave_listeners(struct lb_service *s)
+static void ending_leave_listeners(const struct lb_run *r)
 {
-	if (lb_service_is_former(s))
+	if (lb_service_is_former(r->service))
 		return;
-	if (lb_restart_is_coming())
-		lb_fd_store_keep_all(s);
+	/* After a change of User=, only the signal tells of a restart. */
+	if (r->told == LB_RESTART_SIGNAL || lb_restart_is_coming())
+		lb_fd_store_keep_all(r->service);
 	else if (lb_supervisor_is_used())
 		(void)lb_fd_store_clear();
 }
@@ -252,7 +253,7 @@ bool lb_run_stop(struct lb_run *r)
 	 * closes.
 	 */
 	lb_takeover_offer_cancel(r->offer, "this one is told to stop");
-	ending_leave_listeners(r->service);
+	ending_leave_listeners(r);
 	ending_drain(r);
 	/* The next daemon gets the final counters. */
 	lb_takeover_offer_tell(r->offer, 0);

@@ -90,6 +90,8 @@ void lb_restart_end(struct lb_run *r)
 	}
 	if (!lb_supervisor_is_used())
 		return;
+	/* If User= changes, the unit's next command gives the supervisor's socket to that user. */
+	lb_notify_hold();
 	/* Our notifications count once that daemon has sent MAINPID=, before its next message. */
 	if (r->upgrades && r->before) {
 		struct pollfd before = {.fd = lb_takeover_fd(r->before), .events = POLLIN};

@@ -470,6 +470,19 @@ def test_a_daemon_stands_in_until_a_restart_succeeds(net, daemon, store):
     new.stop()
 
 
+def test_the_manager_hears_a_daemon_whose_run_directory_has_gone_to_another_user(daemon, store):
+    """systemd does that at the first command after a change of User=, such as a reload."""
+    d = store.start(daemon(config(), wrap=store.wrap()))
+    run("chown", "-R", "65534:65534", store.runtime)
+    store.runtime.chmod(0o750)
+    skip = len(store.listen())
+    d.process.signal(signal.SIGHUP)
+    store.wait_for("READY", skip)
+    d.process.signal(signal.SIGRTMIN)
+    d.wait_stopped()
+    assert store.listen() and store.kept, "clients wait for the next daemon"
+
+
 def test_a_signal_to_all_processes_counts_once(net, daemon, store):
     patient = config()
     patient["rules"][0]["timeouts"]["drain_ms"] = 60000
