@@ -19,6 +19,8 @@
 
 /* How many messages of the previous daemon lb_run_poll_before() reads at once. */
 #define MESSAGES_MAX 64
+/* How long the supervisor may take to pass a signal on. */
+#define ECHO_MS 2000
 
 bool lb_run_is_stop(int sig)
 {
@@ -29,9 +31,13 @@ bool lb_run_is_echo(struct lb_run *r, int sig, int code)
 {
 	bool passed = code == SI_QUEUE, is_echo = r->heard[!passed] && !r->heard[passed];
 
+	/* Time alone proves nothing: an echo may have been pending while this thread was busy. */
+	if (sig <= 0 && lb_clock_ms() - r->heard_ms >= ECHO_MS)
+		r->heard[0] = r->heard[1] = false;
 	if (!lb_run_is_stop(sig) || sig == LB_RESTART_SIGNAL)
 		return false;
 	r->heard[passed] = true;
+	r->heard_ms = lb_clock_ms();
 	return is_echo;
 }
 

@@ -11,8 +11,9 @@
 /* Whether the signal tells the daemon to stop. */
 bool lb_run_is_stop(int sig);
 /*
- * Whether this signal to stop only repeats the first. A signal to all processes of the service
- * comes twice, directly and through the supervisor. <code> is its si_code.
+ * Whether this signal to stop only repeats the last. A signal to all processes of the service
+ * comes twice, directly and through the supervisor. <code> is its si_code. Call this also when no
+ * signal is pending, with a <sig> of 0 or less.
  */
 bool lb_run_is_echo(struct lb_run *r, int sig, int code);
 /* Tells the service manager that the daemon serves. */

@@ -133,14 +133,14 @@ static bool ending_withdraws(const struct lb_service *s)
 static bool ending_pause(struct lb_run *r)
 {
 	const struct timespec step = {.tv_nsec = DRAIN_STEP_MS * 1000000L};
-	siginfo_t info;
+	siginfo_t info = {0};
 	int sig = sigtimedwait(&r->signals, &info, &step);
 
 	if (sig == SIGUSR1)
 		lb_run_reopen_log(r->service);
 	/* A restart concerns only the daemon that serves. */
-	if (!lb_run_is_stop(sig) || sig == LB_RESTART_SIGNAL ||
-	    lb_run_is_echo(r, sig, info.si_code))
+	if (lb_run_is_echo(r, sig, info.si_code) || !lb_run_is_stop(sig) ||
+	    sig == LB_RESTART_SIGNAL)
 		return true;
 	if (ending_withdraws(r->service) && lb_service_state(r->service).role == LB_ROLE_OWNER &&
 	    lb_stop_hand_over_to_heir(r->service))

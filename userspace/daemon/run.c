@@ -81,7 +81,7 @@ static int run_next_signal(struct lb_run *r)
 	struct signalfd_siginfo info;
 
 	if (read(r->signals_fd, &info, sizeof(info)) != sizeof(info))
-		return 0;
+		info = (struct signalfd_siginfo){0};
 	if (lb_run_is_echo(r, (int)info.ssi_signo, info.ssi_code))
 		return 0;
 	if (info.ssi_signo != SIGHUP || (pid_t)info.ssi_pid != getpid())
@@ -114,7 +114,7 @@ static int run_timeout(const struct lb_run *r, int due_ms)
 	ms = run_min_timeout(ms, r->look_ms > now ? (int)(r->look_ms - now) : 0);
 	if (r->end_ms)
 		ms = run_min_timeout(ms, r->end_ms > now ? (int)(r->end_ms - now) : 0);
-	if (r->stands_in)
+	if (r->stands_in || r->told)
 		ms = run_min_timeout(ms, TICK_MS);
 	ms = run_min_timeout(ms, lb_file_watch_timeout(r->watch, now));
 	return r->ticking ? run_min_timeout(ms, TICK_MS) : ms;

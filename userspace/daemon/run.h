@@ -38,6 +38,7 @@ struct lb_run {
 	bool reload_waits; /* a reload is due as soon as no takeover is under way */
 	int told;          /* the signal that has told the daemon to stop; 0: none has */
 	bool heard[2];     /* such a signal has come directly; through the supervisor */
+	uint64_t heard_ms; /* when the last one came */
 	uint64_t met_ms;   /* when a stand-in last noticed that the restart goes on */
 	long failed_s;     /* when it has last seen an attempt fail: see LB_RESTART_FAILED */
 	bool starts_again; /* the successor has ended, and this process has to serve again */

@@ -499,6 +499,19 @@ def test_a_signal_to_all_processes_counts_once(net, daemon, store):
         d.wait_stopped(cut=1)
 
 
+def test_a_later_signal_to_the_daemon_itself_is_a_second_one(net, daemon, store):
+    patient = config()
+    patient["rules"][0]["timeouts"]["drain_ms"] = 60000
+    d = store.start(daemon(patient, wrap=store.wrap()))
+    with Talk(net, LISTEN, BACK):
+        d.process.signal(signal.SIGTERM)
+        for _ in range(4):  # a second apart
+            store.wait_for("STOPPING", len(store.listen()))
+        os.kill(d.pid, signal.SIGTERM)
+        wait_until(lambda: d.count_log("second signal"), 10, lambda: d.log)
+        d.wait_stopped(cut=1)
+
+
 def test_the_service_fails_if_the_new_daemon_dies_at_the_commit(daemon, store):
     d = store.start(daemon(config(), wrap=store.wrap()))
     with takeover.Peer(d) as peer:
