@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <poll.h>
 #include <string.h>
+#include <sys/stat.h>
 
 #include "backend/failover/backends.h"
 #include "base/clock.h"
@@ -69,6 +70,23 @@ void lb_run_reopen_log(const struct lb_service *s)
 		       strerror(-err));
 	else
 		lb_info("access_log: %s: opened anew", path);
+}
+
+void lb_run_follow_log(struct lb_run *r)
+{
+	const char *path = r->service->config->access_log.path;
+	struct stat st;
+
+	if (!path)
+		return;
+	if (!stat(path, &st)) {
+		if (!S_ISREG(st.st_mode) || st.st_ino == r->log_inode)
+			return;
+		r->log_inode = st.st_ino;
+	} else if (errno != ENOENT || lb_service_is_former(r->service)) {
+		return; /* only the daemon that serves creates the file */
+	}
+	(void)lb_access_log_reopen(r->service->access_log);
 }
 
 void lb_run_note_before(struct lb_run *r)

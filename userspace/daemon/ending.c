@@ -4,7 +4,6 @@
  * the daemon stays.
  */
 #include <poll.h>
-#include <sys/stat.h>
 
 #include "admin/admin.h"
 #include "base/cleanup.h"
@@ -51,18 +50,6 @@ static void ending_notify_draining(struct lb_run *r, struct told *last)
 	lb_takeover_offer_tell(r->offer, lb_stop_deadline(r->service));
 	if (r->told)
 		lb_run_notify_stopping(0, "draining", lb_service_flows(r->service));
-}
-
-/* A rotation sends its signal to the daemon that serves only. <seen>: the file's last inode. */
-static void ending_follow_log(const struct lb_service *s, ino_t *seen)
-{
-	const char *path = s->config->access_log.path;
-	struct stat st;
-
-	if (!path || stat(path, &st) || !S_ISREG(st.st_mode) || st.st_ino == *seen)
-		return;
-	*seen = st.st_ino;
-	(void)lb_access_log_reopen(s->access_log);
 }
 
 /*
@@ -185,7 +172,6 @@ static void ending_drain(struct lb_run *r)
 	struct told last = {0};
 	uint64_t idle_ms = 0;
 	bool wanted, moving;
-	ino_t log = 0;
 
 	/* Without a run directory, the next daemon could neither take over nor wait for this. */
 	if (r->stands_in && lb_instance_state(r->instance) == LB_INSTANCE_STOPPED)
@@ -207,7 +193,7 @@ static void ending_drain(struct lb_run *r)
 		    ending_successor_stops(r))
 			lb_stop_step(service, LB_ON_DRAIN);
 		if (lb_service_is_former(service)) {
-			ending_follow_log(service, &log);
+			lb_run_follow_log(r);
 			lb_acl_cut_follow(service);
 		}
 		ending_notify_draining(r, &last);

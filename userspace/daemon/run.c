@@ -192,6 +192,8 @@ static void run_serve(struct lb_run *r)
 			run_reload(r);
 		if (sig == SIGUSR1)
 			lb_run_reopen_log(r->service);
+		if (r->stands_in)
+			lb_run_follow_log(r);
 		run_look_at_file(r);
 		if (r->before && fds[1].revents)
 			lb_run_poll_before(r);

@@ -9,6 +9,7 @@
 #include <signal.h>
 #include <stdbool.h>
 #include <stdint.h>
+#include <sys/types.h>
 
 #include "daemon/watchdog.h"
 
@@ -43,6 +44,7 @@ struct lb_run {
 	long failed_s;     /* when it has last seen an attempt fail: see LB_RESTART_FAILED */
 	bool starts_again; /* the successor has ended, and this process has to serve again */
 	uint64_t came_ms;  /* when the last flow of the previous daemon came */
+	ino_t log_inode;   /* of the access log, as lb_run_follow_log() has last seen it */
 	struct lb_takeover_offer *offer;
 	struct lb_path_watch *paths;
 	struct lb_watchdog watchdog;

@@ -470,6 +470,24 @@ def test_a_daemon_stands_in_until_a_restart_succeeds(net, daemon, store):
     new.stop()
 
 
+def test_a_stand_in_follows_a_rotation_of_its_log(net, folder, daemon, store):
+    """It has no supervisor that would pass the signal on."""
+    log = folder / "rotated.log"
+    d = store.start(daemon(config(access_log=str(log)), wrap=store.wrap()))
+    try:
+        d.process.signal(signal.SIGRTMIN)
+        assert d.process.wait(10) == 0
+        log.rename(folder / "rotated.log.1")
+        wait_until(log.exists, 10, "the log is opened anew")
+        with Talk(net, LISTEN, BACK) as talk:
+            talk.finish()
+        wait_until(log.read_text, 10, "the flow is logged")
+    finally:
+        os.kill(d.pid, signal.SIGTERM)
+    wait_until(lambda: d.count_log("stopped after"), 10, lambda: d.log)
+    d.kill()
+
+
 def test_the_manager_hears_a_daemon_whose_run_directory_has_gone_to_another_user(daemon, store):
     """systemd does that at the first command after a change of User=, such as a reload."""
     d = store.start(daemon(config(), wrap=store.wrap()))
