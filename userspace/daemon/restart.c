@@ -19,10 +19,8 @@
 #include "service/instance.h"
 #include "service/internal.h"
 
-/* How long a stand-in waits for the first attempt. systemd may restart other services before. */
-#define FIRST_MS 30000
-/* The same after an attempt has failed. The next one follows at once, unless a stop has come. */
-#define NEXT_MS 10000
+/* How long a stand-in waits for an attempt. Other services may go first, or RestartSec= be long. */
+#define ATTEMPT_MS 30000
 /* The longest wait for the previous daemon to pass the role of the main process on. */
 #define PASS_ON_MS 1000
 
@@ -112,7 +110,7 @@ bool lb_restart_is_abandoned(struct lb_run *r)
 	    failed_s != r->failed_s || (main_pid && !kill(main_pid, 0)))
 		r->met_ms = lb_clock_ms();
 	r->failed_s = failed_s;
-	if (lb_clock_ms() - r->met_ms < (failed_s ? NEXT_MS : FIRST_MS) &&
+	if (lb_clock_ms() - r->met_ms < ATTEMPT_MS &&
 	    lb_instance_state(r->instance) != LB_INSTANCE_STOPPED)
 		return false;
 	lb_warn("restart: the next daemon does not come, so the stand-in stops");
