@@ -51,7 +51,7 @@ RUN = (r"lbctl |build/|layer4-lb |curl |throughput ", r"bpftool (prog|map) (show
        r"scripts/generate_certs", r"\(umask \d+; openssl rand", r"kill -HUP \$\(pidof layer4-lb\)",
        r"tc (-s )?(filter|qdisc) show", r"ss -", r"nstat -az ", r"sysctl net\.\S+$",
        r"ethtool (-\S )?eth0$", r"socat UNIX-RECV", r"echo '[^']*' \| socat - UNIX:", r"setpriv ",
-       r"grep -E '[^']*' /proc/\$\(pidof layer4-lb\)/(status|limits)$",
+       r"grep -E '[^']*' /proc/\$\(pgrep -nx layer4-lb\)/(status|limits)$",
        r"stat -c '[^']*' [^;|&]*$")
 
 TWO_BACKENDS = """

@@ -98,7 +98,7 @@ class Sandbox:
                  (r"/sys/fs/bpf/(?:layer4-lb_service/)?layer4-lb/",
                   f"/sys/fs/bpf/layer4-lb-{self.instance}/"),
                  (r"/var/log/layer4-lb/|/tmp/", f"{self.folder}/"),
-                 (r"\$\(pidof layer4-lb\)", lambda: str(self.daemon_pid())),
+                 (r"\$\(pgrep -nx layer4-lb\)", lambda: str(self.daemon_pid())),
                  (r"--reuid lb --regid lb", "--reuid nobody --regid nogroup"),
                  (r"(?<![/\w])(?:build/)?layer4-lb(?: --config lb\.yaml)?$", self._sample),
                  (r"/sys/fs/bpf/layer4-lb$", f"/sys/fs/bpf/layer4-lb-{self.instance}"),
