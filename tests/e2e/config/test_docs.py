@@ -21,8 +21,8 @@ QUICKSTART = ROOT / "docs/guide/quickstart.md"
 
 # {beginning of a command: why this test does not run it}
 NOT_RUN = {
-    r"make (test|churn|coverage|field|soak|nth-failure|scan-tls|vmtest\S*|cluster-sim|fuzz)"
-    r"|\S*scripts/test":
+    r"make (test|churn|coverage|field|soak|nth-failure|scan-tls|vmtest\S*|cluster-sim)"
+    r"|make (fuzz|parity)|\S*scripts/test":
         "tests, this one among them",
     r"make (bench\S*|limits)|scripts/(bench-profile|tuning\.py)":
         "minutes to hours on an idle machine",
