@@ -299,7 +299,7 @@ def test_a_stop_during_an_upgrade_ends_the_new_daemon_too(host):
     assert_gone(host)
 
 
-BINARY = "/usr/sbin/layer4-lb"
+BINARY, DROP_IN = "/usr/sbin/layer4-lb", "/run/systemd/system/layer4-lb.service.d/bad.conf"
 # How to keep a new daemon from starting, how to mend that, and what `systemctl status` says.
 FAULTS = {
     "a typo": (f"sed -i s/access_log/typo/ {CONFIG}", f"sed -i s/typo/access_log/ {CONFIG}",
@@ -308,11 +308,15 @@ FAULTS = {
                           f"sed -i s/192.0.2.9/0.0.0.0/ {CONFIG}", "cannot listen on 192.0.2.9"),
     "a broken binary": (f"mv {BINARY}{{,.good}}; cp /bin/false {BINARY}", f"mv {BINARY}{{.good,}}",
                         f"]: {BINARY} does not run"),
+    "a missing group": ("printf '[Service]\\nSupplementaryGroups=typo' | install -Dm644 "
+                        f"/dev/stdin {DROP_IN}; systemctl daemon-reload",
+                        f"rm {DROP_IN}; systemctl daemon-reload", "step GROUP"),
 }
 
 
 @pytest.mark.parametrize("host, faults", [(12, ("a typo", "a broken binary")),
-                                          (13, ("a missing address",))], indirect=["host"])
+                                          (13, ("a missing address", "a missing group"))],
+                         indirect=["host"])
 def test_a_restart_that_fails_takes_nothing_down(host, event, faults):
     serve(host, upgrade_drain_ms="1h")
     with event(host, f"Debian {host.release}: failed restarts", keeps=RULES):
