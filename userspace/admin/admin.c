@@ -24,6 +24,7 @@
 #include "base/shortage.h"
 #include "base/unix_addr.h"
 #include "loop/thread.h"
+#include "service/later_names.h"
 
 #define CLIENTS_MAX 16u
 #define RETRY_MS    100u   /* pause after accept(2) has found no descriptor */
@@ -64,6 +65,7 @@ struct lb_admin {
 	struct lb_timer retry; /* armed while accepting is paused */
 	struct lb_list clients;
 	struct lb_admin_jobs jobs;
+	struct lb_later_names later_names;
 	uint32_t clients_count;
 	size_t replies;     /* bytes of all replies that wait for their clients */
 	uint32_t answering; /* atomic: number of clients that are not in state READS */
@@ -183,11 +185,26 @@ static void admin_answer(struct lb_admin_job *job)
 	by[job->request.verb](job);
 }
 
+/* In an old daemon, gives the request this daemon's name for its rule. Returns why it cannot. */
+static const char *admin_translate_rule(struct lb_admin *a, struct lb_admin_job *job)
+{
+	const char *name = job->request.rule;
+	const char *own = name ? lb_later_names_find(&a->later_names, a->opts.service, name) : NULL;
+
+	if (own == name)
+		return NULL;
+	if (!own)
+		return "no such rule";
+	job->request.rule = job->own_rule = strdup(own);
+	return job->own_rule ? NULL : "out of memory";
+}
+
 static void admin_answer_line(struct lb_admin_client *c, const char *line, size_t len)
 {
 	struct lb_admin *a = c->admin;
 	struct lb_admin_job *job = calloc(1, sizeof(*job));
 	char why[LB_ADMIN_WHY_MAX];
+	const char *refusal;
 	int err;
 
 	if (!job) {
@@ -203,8 +220,9 @@ static void admin_answer_line(struct lb_admin_client *c, const char *line, size_
 	err = lb_admin_request_parse(&job->request, line, len, why);
 	c->changes = !err && lb_admin_request_changes(&job->request);
 	admin_enter(c, BUSY);
-	if (err)
-		lb_admin_job_refuse(job, why);
+	refusal = err ? why : admin_translate_rule(a, job);
+	if (refusal)
+		lb_admin_job_refuse(job, refusal);
 	else
 		admin_answer(job);
 }
@@ -535,6 +553,7 @@ void lb_admin_close(struct lb_admin **pa)
 		admin_close_client(lb_container_of(a->clients.next, struct lb_admin_client, node));
 	/* This ends, because workers and health checks run until after lb_admin_close(). */
 	lb_admin_jobs_fini(&a->jobs);
+	lb_later_names_fini(&a->later_names);
 	if (a->loop) {
 		lb_timer_stop(a->loop, &a->retry);
 		lb_watch_remove(a->loop, &a->watch);

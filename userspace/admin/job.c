@@ -11,6 +11,7 @@ static void job_free(struct lb_admin_job *job)
 	if (job->drop)
 		job->drop(job);
 	free(job->work);
+	free(job->own_rule);
 	lb_timer_stop(job->loop, &job->timer);
 	lb_list_remove(&job->node);
 	lb_admin_text_fini(&job->reply);

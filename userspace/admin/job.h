@@ -49,6 +49,7 @@ struct lb_admin_job {
 	struct lb_loop *loop;           /* the event loop of the admin thread */
 	struct lb_admin_client *client; /* NULL: the client has disconnected */
 	struct lb_admin_request request;
+	char *own_rule; /* owned: request.rule, if an old daemon has translated that name */
 	/* Called in the admin thread when the job is back, or has waited. */
 	void (*next)(struct lb_admin_job *job);
 	bool woken; /* atomic: the job is back, but next() has not been called */

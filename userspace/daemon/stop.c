@@ -194,10 +194,12 @@ void lb_stop_free(struct lb_service **ps)
 	lb_buckets_free(&s->buckets);
 	lb_port_pool_free(&s->ports);
 	/* The stop of the service waits for a former daemon, and so for its last lines. */
-	if (lb_service_is_former(s))
+	if (lb_service_is_former(s)) {
 		lb_access_log_close(&s->access_log);
-	else if (lb_service_is_up(s))
+		lb_acl_cut_leave(s);
+	} else if (lb_service_is_up(s)) {
 		lb_acl_cut_withdraw(s);
+	}
 	lb_instance_unlock(&s->instance);
 	lb_place_release(&s->place);
 	lb_rendezvous_close(&s->rendezvous, lb_service_is_up(s) && !lb_service_is_former(s));

@@ -51,76 +51,45 @@ void lb_acl_cut_flows(struct lb_service *s)
 
 /* --- the daemon that serves ------------------------------------------------------------------- */
 
-/* Opens a file of the run directory. NULL: see errno. */
-static FILE *acl_cut_open(const struct lb_service *s, const char *name, int flags)
-{
-	LB_AUTO_CLOSE int fd =
-		openat(lb_instance_dir(s->instance), name, flags | O_CLOEXEC | O_NOFOLLOW, 0600);
-	FILE *file = fd < 0 ? NULL : fdopen(fd, flags == O_RDONLY ? "r" : "w");
-
-	if (file)
-		(void)LB_TAKE_FD(fd);
-	return file;
-}
-
 /* Whether there is a file that this daemon has not seen yet. */
 static bool acl_cut_notice_file(struct lb_service *s)
 {
-	const struct stat was = s->acl_file;
-
-	return !fstatat(lb_instance_dir(s->instance), LB_ACL_FILE, &s->acl_file, 0) &&
-	       (was.st_ino != s->acl_file.st_ino ||
-		memcmp(&was.st_ctim, &s->acl_file.st_ctim, sizeof(was.st_ctim)) != 0);
-}
-
-static bool acl_cut_is_published(const struct lb_service *s, size_t i)
-{
-	return acl_cut_is_wanted(&s->rules[i]) && !s->states[i].gone_ms;
-}
-
-/* Old daemons know <rule> by the name that it had there. */
-static void acl_cut_write_rule(const struct lb_service *s, const struct lb_rule *rule, FILE *out)
-{
-	struct lb_rule_config known = *rule->config;
-
-	known.name = (char *)(rule->former_name ?: lb_renames_before(&s->renames, known.name));
-	if (known.name)
-		lb_acl_file_write(out, &known);
+	return lb_acl_file_notice(lb_instance_dir(s->instance), &s->acl_file);
 }
 
 static int acl_cut_write(const struct lb_service *s)
 {
-	FILE *out = acl_cut_open(s, FRESH, O_WRONLY | O_CREAT | O_TRUNC);
-	int dir = lb_instance_dir(s->instance);
+	int dir = lb_instance_dir(s->instance), err;
+	FILE *out = lb_acl_file_open(dir, FRESH, O_WRONLY | O_CREAT | O_TRUNC);
 	bool failed;
 
 	if (!out)
 		return -errno;
+	err = lb_acl_file_write_outlines(out, s->config);
 	for (size_t i = 0; i < s->rules_count; i++)
-		if (acl_cut_is_published(s, i))
-			acl_cut_write_rule(s, &s->rules[i], out);
-	failed = ferror(out);
+		if (acl_cut_is_wanted(&s->rules[i]) && !s->states[i].gone_ms)
+			lb_acl_file_write(out, s->rules[i].config);
+	failed = err || ferror(out);
 	if (fclose(out) || failed || renameat(dir, FRESH, dir, LB_ACL_FILE))
-		return errno ? -errno : -EIO;
+		return err ?: errno ? -errno : -EIO;
 	return 0;
 }
 
 void lb_acl_cut_publish(struct lb_service *s)
 {
-	bool has_lists = false;
 	int err;
 
-	lb_acl_cut_withdraw(s);
-	for (size_t i = 0; i < s->rules_count; i++)
-		has_lists |= acl_cut_is_published(s, i);
 	/* The previous daemon counts as a former one only a moment after the commit. */
-	if (!has_lists || !s->instance || s->shares ||
-	    (!lb_service_predecessor(s).pid && !lb_instance_has_former(s->instance)))
+	if (!s->instance || s->shares ||
+	    (!lb_service_predecessor(s).pid && !lb_instance_has_former(s->instance))) {
+		lb_acl_cut_withdraw(s);
 		return;
+	}
 	err = acl_cut_write(s);
 	if (err) {
 		lb_acl_cut_withdraw(s);
-		lb_warn("acl_cut_existing does not reach old daemons: %s", strerror(-err));
+		lb_warn("acl_cut_existing and new names of rules do not reach old daemons: %s",
+			strerror(-err));
 	}
 	(void)acl_cut_notice_file(s);
 }
@@ -135,17 +104,31 @@ void lb_acl_cut_withdraw(struct lb_service *s)
 
 /* --- an old daemon ---------------------------------------------------------------------------- */
 
-static int acl_cut_follow_record(struct lb_service *s, FILE *in)
+static int acl_cut_follow_record(struct lb_service *s, const struct lb_renames *renames, FILE *in)
 {
 	LB_AUTO(lb_acl_record_fini) struct lb_acl_record r = {0};
 	int err = lb_acl_file_read(in, &r);
+	const char *name = err ? NULL : lb_renames_now(renames, r.rule);
 
-	for (size_t i = 0; !err && i < s->rules_count; i++) {
+	for (size_t i = 0; name && i < s->rules_count; i++) {
 		const struct lb_rule *rule = &s->rules[i];
 
-		if (rule->config && !rule->of && !strcmp(rule->config->name, r.rule))
+		if (rule->config && !rule->of && !strcmp(rule->config->name, name))
 			acl_cut_rule(s, rule, r.acl);
 	}
+	return err;
+}
+
+/* Returns -ENOENT at the end of the file, or another -errno. */
+static int acl_cut_follow_file(struct lb_service *s, FILE *in)
+{
+	LB_AUTO(lb_renames_fini) struct lb_renames renames = {0};
+	json_auto_t *outlines = NULL;
+	int err = lb_acl_file_read_outlines(in, &outlines);
+
+	err = err ?: lb_renames_since(&renames, outlines, s->config);
+	while (!err)
+		err = acl_cut_follow_record(s, &renames, in);
 	return err;
 }
 
@@ -156,12 +139,17 @@ void lb_acl_cut_follow(struct lb_service *s)
 
 	if (!s->instance || !acl_cut_notice_file(s))
 		return;
-	in = acl_cut_open(s, LB_ACL_FILE, O_RDONLY);
-	err = in ? 0 : -errno;
-	while (!err)
-		err = acl_cut_follow_record(s, in);
+	in = lb_acl_file_open(lb_instance_dir(s->instance), LB_ACL_FILE, O_RDONLY);
+	err = in ? acl_cut_follow_file(s, in) : -errno;
 	if (in)
 		(void)fclose(in);
 	if (err != -ENOENT)
 		lb_warn("the new access lists do not reach the flows here: %s", strerror(-err));
+}
+
+/* A file that has only just come may be meant for a daemon that is about to become an old one. */
+void lb_acl_cut_leave(struct lb_service *s)
+{
+	if (s->instance && !lb_instance_has_former(s->instance) && !acl_cut_notice_file(s))
+		(void)unlinkat(lb_instance_dir(s->instance), LB_ACL_FILE, 0);
 }

@@ -20,11 +20,13 @@ bool lb_acl_cut_ends(const struct lb_rule *rule, const struct lb_addr *client);
 /* Ends all such flows. */
 void lb_acl_cut_flows(struct lb_service *s);
 
-/* Shows the lists that are in force to old daemons. Call it after the start and each reload. */
+/* Shows the rules and their lists to old daemons. Call it after the start and each reload. */
 void lb_acl_cut_publish(struct lb_service *s);
 /* Removes them, when the daemon that serves ends. */
 void lb_acl_cut_withdraw(struct lb_service *s);
 /* In an old daemon: ends the flows that newly published lists deny. */
 void lb_acl_cut_follow(struct lb_service *s);
+/* The last old daemon removes the lists when it ends: a daemon of an earlier version would not. */
+void lb_acl_cut_leave(struct lb_service *s);
 
 #endif

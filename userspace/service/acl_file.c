@@ -3,10 +3,12 @@
 #include "service/acl_file.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/cleanup.h"
+#include "service/outline.h"
 
 struct head {
 	uint32_t name, allow, deny;
@@ -15,6 +17,43 @@ struct head {
 struct entry {
 	uint8_t family, bits, bytes[16];
 };
+
+FILE *lb_acl_file_open(int dir, const char *name, int flags)
+{
+	LB_AUTO_CLOSE int fd = openat(dir, name, flags | O_CLOEXEC | O_NOFOLLOW, 0600);
+	FILE *file = fd < 0 ? NULL : fdopen(fd, flags == O_RDONLY ? "r" : "w");
+
+	if (file)
+		(void)LB_TAKE_FD(fd);
+	return file;
+}
+
+bool lb_acl_file_notice(int dir, struct stat *seen)
+{
+	const struct stat was = *seen;
+
+	return !fstatat(dir, LB_ACL_FILE, seen, 0) &&
+	       (was.st_ino != seen->st_ino ||
+		memcmp(&was.st_ctim, &seen->st_ctim, sizeof(was.st_ctim)) != 0);
+}
+
+int lb_acl_file_write_outlines(FILE *out, const struct lb_config *config)
+{
+	json_auto_t *outlines = lb_outlines_write(config, NULL);
+
+	if (!outlines)
+		return -ENOMEM;
+	return json_dumpf(outlines, out, JSON_COMPACT) || fputc('\n', out) == EOF ? -EIO : 0;
+}
+
+int lb_acl_file_read_outlines(FILE *in, json_t **ret)
+{
+	LB_AUTO_FREE char *line = NULL;
+	size_t room = 0;
+
+	*ret = getline(&line, &room, in) > 0 ? json_loads(line, 0, NULL) : NULL;
+	return *ret ? 0 : -EPROTO;
+}
 
 static void acl_file_write_list(FILE *out, const struct lb_prefix *list, size_t count)
 {

@@ -179,6 +179,36 @@ def test_a_reload_cuts_denied_clients_in_all_old_daemons(net, ca, held, upgrade)
     assert not new.admin_socket.parent.exists()
 
 
+@pytest.mark.parametrize("how", ["list", "ban", "kill", "wait"])
+def test_a_renamed_rule_is_reached_in_the_old_daemon(held, upgrade, how):
+    """The rule is renamed by the first of two upgrades. A reload gives its old name to another."""
+    old, client = held(LONG)
+    config = denying(old, [])
+    renamed, = config["rules"]
+    backend = "%s:%d" % (BACKEND_ADDR[4], BACK)
+    renamed["name"] = "s"
+    second = upgrade(old, config)
+    new = upgrade(second)
+    wait_ended(second)
+    config["rules"].append(rule("r", f"{AT[0]}:{AT[1] + 1}", [f"{BACKEND_ADDR[4]}:{BACK + 1}"],
+                                deny_list=[CLIENT_ADDR[4]], acl_cut_existing=True))
+    new.configure(config)
+    new.ctl("reload")
+    assert "older" not in new.ctl("ban", CLIENT_ADDR[4], "--rule", "r")
+    outlives_drain_ms(client)
+    assert len(new.ctl("flows", "--rule", "s")["older"][0]["flows"]) == 1
+    if how == "list":
+        renamed.update(name="t", deny_list=[CLIENT_ADDR[4]])
+        new.configure(config)
+    elif how == "wait":
+        new.ctl("set", "s", f"{backend}=drain", "--deadline", "never", "--wait", "0", code=1)
+    new.ctl(*{"list": ["reload"], "ban": ["ban", CLIENT_ADDR[4], "--rule", "s"],
+              "kill": ["kill", "--rule", "s"],
+              "wait": ["set", "s", f"{backend}=drain", "--deadline", "0", "--wait", "30s"]}[how])
+    wait_ended(old, cut=None)
+    new.stop()
+
+
 def test_an_upgrade_cuts_a_denied_client_in_the_old_daemon(held, upgrade):
     old, _ = held(LONG)
     new = upgrade(old, denying(old, [CLIENT_ADDR[4]]))
