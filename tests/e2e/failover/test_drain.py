@@ -267,6 +267,16 @@ def test_flows_that_look_idle_live_until_just_before_a_given_time(sites, words):
         assert [command.wait() for command in commands] == [0] * len(sites)
 
 
+def test_a_wait_closes_idle_flows_soon_enough_for_sticky_clients_to_expire(net, start):
+    with start("relay", [FIRST], sticky={"ttl_ms": 4000}) as d, flow(net, d, "relay") as talk:
+        answer(talk)
+        began = time.monotonic()
+        with subprocess.Popen([LBCTL, "--instance", d.instance, "set", f"{FIRST}=drain",
+                               "--wait", "13s"]) as command:
+            assert talk.ends(talk.client, 13) == "fin" and time.monotonic() - began > 7
+            assert command.wait() == 0
+
+
 def test_a_drain_without_a_time_says_when_it_closes_idle_flows(net, start):
     with start("relay", [FIRST]) as d, flow(net, d, "relay") as talk:
         ask(talk)

@@ -607,16 +607,31 @@ static uint64_t drain_awaited_flows(const struct lb_drains *d, uint64_t now)
 	return flows;
 }
 
+/*
+ * Returns for how long sticky clients hold the drain up after its last flow. 0: they do not, or
+ * the deadline moves them before <end_ms>.
+ */
+static uint64_t drain_sticky_ms(const struct lb_drain *drain, uint64_t end_ms)
+{
+	if (drain->until_ms < end_ms || !drain_has_sticky_clients(drain))
+		return 0;
+	return drain->rule->config->sticky.ttl_ms;
+}
+
 void lb_drain_note_wait(struct lb_drains *d, struct lb_backend *b, uint64_t wait_ms)
 {
 	struct lb_drain *drain = drain_of(b);
-	uint64_t now = lb_clock_ms(), before;
+	uint64_t now = lb_clock_ms(), before, work_ms, sticky_ms;
 
 	if (!drain)
 		return;
 	before = drain->silence_ms;
-	lb_drain_plan_await(&drain->plan, wait_ms, lb_drain_work_ms(drain_awaited_flows(d, now)),
-			    now);
+	work_ms = lb_drain_work_ms(drain_awaited_flows(d, now));
+	lb_drain_plan_await(&drain->plan, wait_ms, work_ms, now);
+	/* The wait can only succeed if the flows end so early that their clients expire in time. */
+	sticky_ms = drain_sticky_ms(drain, now + wait_ms);
+	if (sticky_ms && sticky_ms < wait_ms)
+		lb_drain_plan_await(&drain->plan, wait_ms - sticky_ms, work_ms, now);
 	drain_publish(drain);
 	if (drain->silence_ms < before)
 		drain_visit_now(d);
