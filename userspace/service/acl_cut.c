@@ -11,6 +11,7 @@
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "base/plural.h"
+#include "config/listen.h"
 #include "flow/visit.h"
 #include "service/acl_file.h"
 #include "service/instance.h"
@@ -47,6 +48,39 @@ void lb_acl_cut_flows(struct lb_service *s)
 	for (size_t i = 0; i < s->rules_count; i++)
 		if (acl_cut_is_wanted(&s->rules[i]))
 			acl_cut_rule(s, &s->rules[i], s->rules[i].acl);
+}
+
+/* One call of lb_acl_cut_merged(). */
+struct merging {
+	const struct lb_rule *into;
+	size_t flows; /* atomic */
+};
+
+/* The other addresses of the flow's rule may have gone to a rule with other lists. */
+static void acl_cut_visit_merged(void *arg, const struct lb_flow_ref *f)
+{
+	struct merging *m = arg;
+	struct lb_flow_snapshot s;
+
+	lb_flow_snapshot(f, &s);
+	if (!lb_config_serves_address(m->into->config, &s.listener))
+		return;
+	__atomic_fetch_add(&m->flows, 1, __ATOMIC_RELAXED);
+	f->store->ops->cut(f, LB_REASON_ACL_DENIED);
+}
+
+void lb_acl_cut_merged(struct lb_service *s, const struct lb_rule *rule, const struct lb_rule *into)
+{
+	struct merging m = {.into = into};
+	const struct lb_flow_visitor v = {.which = LB_FLOWS_DENIED(rule->id, into->acl),
+					  .visit = acl_cut_visit_merged,
+					  .arg = &m};
+
+	if (acl_cut_is_wanted(into))
+		lb_flows_visit(&s->limits.stores, v);
+	if (m.flows)
+		lb_info("rule %s: %s of clients that rule %s denies: reset", rule->config->name,
+			LB_COUNTED(m.flows, "flow"), into->config->name);
 }
 
 /* --- the daemon that serves ------------------------------------------------------------------- */

@@ -19,6 +19,9 @@ struct lb_service;
 bool lb_acl_cut_ends(const struct lb_rule *rule, const struct lb_addr *client);
 /* Ends all such flows. */
 void lb_acl_cut_flows(struct lb_service *s);
+/* Ends the flows of the retired <rule> that <into> denies, which has taken over their address. */
+void lb_acl_cut_merged(struct lb_service *s, const struct lb_rule *rule,
+		       const struct lb_rule *into);
 
 /* Shows the rules and their lists to old daemons. Call it after the start and each reload. */
 void lb_acl_cut_publish(struct lb_service *s);

@@ -77,14 +77,15 @@ static bool cuts_is_over(const struct forecast *all, uint64_t since_ns, uint64_t
 /* Returns why the reload cuts <f>; CAUSES: it does not. */
 static enum cause cuts_judge(const struct forecast *all, const struct lb_flow_ref *f)
 {
-	const struct lb_acl *acl = all->fates[lb_rule_whole(f->rule)->index].acl;
+	const struct fate *whole = &all->fates[lb_rule_whole(f->rule)->index];
 	const struct fate *fate = &all->fates[f->rule->index];
 	const struct lb_rule_config *is = fate->is;
 	const struct lb_backend_config *backend;
 	struct lb_flow_snapshot s;
 
 	lb_flow_snapshot(f, &s);
-	if (acl && !lb_acl_allows(acl, &s.client))
+	if (whole->acl && !lb_acl_allows(whole->acl, &s.client) &&
+	    (whole->is || lb_config_serves_address(whole->was->merged_into->config, &s.listener)))
 		return DENIED;
 	if (s.udp)
 		is = cuts_find_udp(all, fate, &s.listener);
@@ -139,13 +140,14 @@ static int cuts_prepare(struct forecast *all, const struct lb_service *s,
 			const struct lb_outline *was)
 {
 	struct fate *fate = &all->fates[was->index];
-	const struct lb_acl *in_force = s->rules[was->index].acl;
+	const struct lb_acl *in_force = was->same ? s->rules[was->index].acl : NULL;
+	const struct lb_outline *next = was->same ?: was->merged_into;
 	int err = 0;
 
 	fate->was = was;
 	fate->is = was->same ? was->same->config : NULL;
-	if (fate->is && !was->of && fate->is->acl_cut_existing)
-		err = lb_admission_build_acl(&fate->acl, fate->is);
+	if (next && !was->of && next->config->acl_cut_existing)
+		err = lb_admission_build_acl(&fate->acl, next->config);
 	if (fate->acl && in_force && lb_acl_equal(fate->acl, in_force))
 		lb_acl_free(&fate->acl);
 	fate->has_changed = all->fates[(was->of ?: was)->index].acl ||

@@ -247,6 +247,17 @@ static void reload_check_flows(struct lb_service *s, const struct lb_rule_change
 			v.cut ? "reset" : "not cut (acl_cut_existing: false)");
 }
 
+/* The flows of a merged rule have no deadline, so a denied client could stay for ever. */
+static void reload_check_merged(const struct plan *p)
+{
+	const struct lb_kinship *k = &p->kinship;
+
+	for (const struct lb_outline *was = k->was.all; was < k->was.all + k->was.count; was++)
+		if (was->merged_into && !was->of)
+			lb_acl_cut_merged(p->s, &p->s->rules[was->index],
+					  p->targets[was->merged_into - k->is.all].rule);
+}
+
 /*
  * Retires the rules that are not in the new configuration. They keep all their parts until their
  * last flow has ended.
@@ -308,6 +319,7 @@ static void reload_commit(struct plan *p)
 		if (c->admission.acl_changed && c->rule->acl)
 			reload_check_flows(s, c);
 	}
+	reload_check_merged(p);
 	lb_acl_cut_publish(s);
 	LB_PARTS_CALL(s, opening, settle);
 }

@@ -178,6 +178,28 @@ def test_the_flows_of_a_merged_rule_go_on_until_their_address_is_gone(daemon, ne
         assert d.wait_flows(1, "b")[0]["reason"] == "drained"
 
 
+@pytest.mark.parametrize("path", ["nat", "relay"])
+def test_the_access_lists_of_a_merged_rule_cut_at_the_addresses_that_it_has_got(
+        daemon, net, echo, path):
+    def rules(*ports):
+        made = with_names(path, *"abc"[:len(ports)])
+        for rule, own in zip(made["rules"], ports):
+            rule["listen"] = [f"{LB_ADDR[4]}:{LISTEN + i}" for i in own]
+        return made
+
+    merged = rules((0, 2), (1, 3))
+    merged["rules"][0].update(deny_list=[CLIENT_ADDR[4]], acl_cut_existing=True)
+    with daemon(rules((0,), (1,), (2, 3))) as d:
+        lanes.skip_without(path, d)
+        denied, allowed = Flow(net, 2), Flow(net, 3)
+        assert told(d, merged)["cuts"] == [
+            {"rule": "c", "cause": "denied", "flows": 1, "in_ms": 0}]
+        assert d.wait_flows(1, "c")[0]["reason"] == "acl_denied"
+        allowed.exchange()
+        allowed.end()
+        denied.socket.close()
+
+
 def test_a_reload_brings_back_a_rule_that_an_upgrade_has_dropped(daemon, net, echo):
     d = daemon(with_names("graft", "a", "b", drain_ms=HOUR)).start()
     lanes.skip_without("graft", d)
