@@ -39,7 +39,7 @@ bool lb_acl_file_notice(int dir, struct stat *seen)
 
 int lb_acl_file_write_outlines(FILE *out, const struct lb_config *config)
 {
-	json_auto_t *outlines = lb_outlines_write(config, NULL);
+	json_auto_t *outlines = lb_outlines_write(config);
 
 	if (!outlines)
 		return -ENOMEM;

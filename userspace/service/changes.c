@@ -372,33 +372,32 @@ json_t *lb_changes_list(struct lb_service *s, const char *rule)
 	return root;
 }
 
-/* Adds the outlines of all rules to <root>, or of those that are keys of <only>. 0 or -ENOMEM. */
-static int changes_add_outlines(struct lb_service *s, json_t *root, const json_t *only)
+/* Adds the outlines of all rules to <root>. Returns 0 or -ENOMEM. */
+static int changes_add_outlines(struct lb_service *s, json_t *root)
 {
 	json_t *outlines;
 
 	lb_service_hold(s);
-	outlines = lb_outlines_write(s->config, only);
+	outlines = lb_outlines_write(s->config);
 	lb_service_let_go(s);
 	return json_object_set_new(root, "outlines", outlines) ? -ENOMEM : 0;
 }
 
-/* Adds the outlines of the rules that the changes in <root> name. Returns 0 or -ENOMEM. */
+/*
+ * The same, if a change in <root> names a rule. Without the outlines of the other rules, a start
+ * would take one of them for the renamed one, if it has that rule's address.
+ */
 static int changes_outline_named(struct lb_service *s, json_t *root)
 {
-	json_auto_t *named = json_object();
 	const char *key;
 	json_t *list;
 
 	json_object_foreach (root, key, list) {
-		for (size_t i = 0; i < json_array_size(list); i++) {
-			const char *rule = changes_word(json_array_get(list, i), "rule");
-
-			if (rule && json_object_set_new(named, rule, json_true()))
-				return -ENOMEM;
-		}
+		for (size_t i = 0; i < json_array_size(list); i++)
+			if (changes_word(json_array_get(list, i), "rule"))
+				return changes_add_outlines(s, root);
 	}
-	return json_object_size(named) ? changes_add_outlines(s, root, named) : 0;
+	return 0;
 }
 
 /* Writes <root>, or removes the file if that has no changes. c->saving is held. */
@@ -635,7 +634,7 @@ static int changes_part_save(struct lb_service *s, const struct lb_parcel *p)
 	if (p->at == LB_AT_OFFER)
 		return json_object_update_new(p->json, changes_gather(s))
 			       ? -ENOMEM
-			       : changes_add_outlines(s, p->json, NULL);
+			       : changes_add_outlines(s, p->json);
 	return lb_parcel_put(p, "changes", changes_gather(s));
 }
 

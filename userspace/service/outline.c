@@ -212,12 +212,7 @@ static int outline_write(json_t *list, const struct lb_rule_config *config, size
 	return json_array_append_new(list, item) ? -ENOMEM : 0;
 }
 
-static bool outline_is_wanted(const struct lb_rule_config *config, const json_t *only)
-{
-	return !only || json_object_get(only, config->name);
-}
-
-json_t *lb_outlines_write(const struct lb_config *config, const json_t *only)
+json_t *lb_outlines_write(const struct lb_config *config)
 {
 	json_auto_t *list = json_array();
 	size_t route = 0;
@@ -226,14 +221,10 @@ json_t *lb_outlines_write(const struct lb_config *config, const json_t *only)
 	for (size_t i = 0; i < config->rules_count && !err; i++) {
 		const struct lb_rule_config *rule = &config->rules[i];
 		const size_t at = json_array_size(list), end = route + rule->sni_count;
-		bool wanted = outline_is_wanted(rule, only);
 
-		for (size_t j = route; j < end && !wanted; j++)
-			wanted = outline_is_wanted(&config->sni_routes[j], only);
-		err = wanted ? outline_write(list, rule, 0) : 0;
+		err = outline_write(list, rule, 0);
 		for (; route < end && !err; route++)
-			if (outline_is_wanted(&config->sni_routes[route], only))
-				err = outline_write(list, &config->sni_routes[route], at);
+			err = outline_write(list, &config->sni_routes[route], at);
 	}
 	return err ? NULL : LB_TAKE_PTR(list);
 }

@@ -52,11 +52,8 @@ struct lb_outline *lb_outlines_add(struct lb_outlines *o, const struct lb_rule_c
 int lb_outlines_of(struct lb_outlines *o, const struct lb_config *config);
 void lb_outlines_fini(struct lb_outlines *o);
 
-/*
- * Returns an array with the outlines of <config>. With <only>, it has just those whose names are
- * keys of that object, and the rules of such routes. NULL: out of memory.
- */
-json_t *lb_outlines_write(const struct lb_config *config, const json_t *only);
+/* Returns an array with the outlines of <config>. NULL: out of memory. */
+json_t *lb_outlines_write(const struct lb_config *config);
 /* Reads such an array, and borrows its names. Returns 0, -EINVAL or -ENOMEM. */
 int lb_outlines_read(struct lb_outlines *o, const json_t *list);
 

@@ -255,3 +255,16 @@ def test_udp_flows_outlast_renames_splits_and_rollbacks(udp):
     check("d")
     assert told(udp.daemon, udp.config(rule("d", both, back=(1,))))["cuts"] == [
         {"rule": "d", "cause": "backend_removed", "flows": 1, "in_ms": 0}]
+
+
+def test_a_start_gives_the_changes_of_a_removed_rule_to_no_rule_that_was_there_before(daemon):
+    before = with_names("relay", "a", "b")
+    before["rules"][1]["listen"] = f"0.0.0.0:{LISTEN}"
+    d = daemon(before).start()
+    change(d, "a")
+    d.crash()
+    del before["rules"][0]
+    with daemon(before, instance=d.instance) as d:
+        assert [b["backend"] for b in d.ctl("backends")["backends"]] == [addr(1)]
+        assert [b["rule"] for b in d.ctl("bans")["bans"]] == ["a"]
+        d.ctl("revert")

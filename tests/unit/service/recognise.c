@@ -58,7 +58,7 @@ static void assert_fates(const char *was, const char *is, const char *want)
 {
 	LB_AUTO(lb_config_free) struct lb_config *a = parse(was);
 	LB_AUTO(lb_config_free) struct lb_config *b = parse(is);
-	json_auto_t *written = lb_outlines_write(a, NULL);
+	json_auto_t *written = lb_outlines_write(a);
 	LB_AUTO(lb_kinship_fini) struct lb_kinship k = {0};
 	LB_AUTO(lb_kinship_fini) struct lb_kinship told = {0};
 
@@ -163,13 +163,12 @@ static void saved_changes_follow_the_renames(void **state)
 {
 	LB_AUTO(lb_config_free) struct lb_config *was = parse(RULE(a, AT_80, 1) RULE(b, AT_81, 2));
 	LB_AUTO(lb_config_free) struct lb_config *is = parse(RULE(b, AT_80, 1));
-	json_auto_t *only = json_pack("{s:b}", "a", true), *outlines = lb_outlines_write(was, only);
+	json_auto_t *outlines = lb_outlines_write(was);
 	json_auto_t *list =
 		json_pack("[{s:s},{s:s},{s:s},{}]", "rule", "a", "rule", "b", "rule", "c");
 	json_auto_t *want = json_pack("[{s:s},{s:s},{}]", "rule", "b", "rule", "c");
 	LB_AUTO(lb_renames_fini) struct lb_renames r = {0};
 
-	assert_int_equal(json_array_size(outlines), 1);
 	assert_int_equal(lb_renames_since(&r, outlines, is), 0);
 	assert_string_equal(lb_renames_before(&r, "b"), "a");
 	assert_null(lb_renames_before(&r, "a"));
