@@ -316,7 +316,7 @@ static void reload_commit(struct plan *p)
 	for (size_t i = 0; i < p->count; i++) {
 		const struct lb_rule_change *c = &p->targets[i];
 
-		if (c->admission.acl_changed && c->rule->acl)
+		if ((c->admission.acl_changed || c->gains_flows) && c->rule->acl)
 			reload_check_flows(s, c);
 	}
 	reload_check_merged(p);

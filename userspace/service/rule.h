@@ -54,6 +54,7 @@ struct lb_rule_change {
 	bool added;            /* the rule is new */
 	bool renamed;          /* it has had another name */
 	bool unchanged;        /* it is in service, and all its keys stay as they are */
+	bool gains_flows;      /* UDP flows of other rules may move to it with their address */
 	bool checks_changed;   /* the configuration of its health checks has changed */
 	bool timeouts_changed; /* its timeouts have changed; known after the commit */
 	/*

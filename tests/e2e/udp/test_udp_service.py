@@ -33,6 +33,17 @@ def settled(udp, **how):
 
 
 @sockets_only
+def test_a_flow_that_moves_to_a_rule_is_cut_if_that_denies_it(udp):
+    udp.serve()
+    here, there = (f"{LB_ADDR[4]}:{LISTEN + i}" for i in range(2))
+    strict = udp.rule("strict", deny_list=[CLIENT_ADDR[4]], acl_cut_existing=True)
+    d = udp.start(udp.rule(), {**strict, "listen": there})
+    settled(udp)
+    udp.reload({**strict, "listen": [here, there]})
+    assert d.wait_flows(1)[0]["reason"] == "acl_denied"
+
+
+@sockets_only
 def test_a_reload_adds_the_first_udp_rule_and_changes_a_protocol(udp):
     udp.serve()
     d = udp.start(tcp_rule(udp))
