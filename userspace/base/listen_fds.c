@@ -186,14 +186,18 @@ static void fds_tell_unwanted(const struct entry *e)
 		lb_warn("descriptor %s, handed in: no TCP or UDP listener; closed", e->name);
 }
 
-void lb_listen_fds_close_unwanted(struct lb_listen_fds *l)
+bool lb_listen_fds_close_unwanted(struct lb_listen_fds *l)
 {
+	bool found = false;
+
 	for (size_t i = 0; l && i < l->count; i++) {
 		if (l->entries[i].fd < 0)
 			continue;
 		fds_tell_unwanted(&l->entries[i]);
 		close(LB_TAKE_FD(l->entries[i].fd));
+		found = true;
 	}
+	return found;
 }
 
 void lb_listen_fds_free(struct lb_listen_fds **pl)

@@ -38,8 +38,8 @@ bool lb_listen_fds_has(const struct lb_listen_fds *l, const struct lb_addr *addr
 void lb_listen_fds_visit(const struct lb_listen_fds *l, int protocol,
 			 void (*fn)(void *arg, const struct lb_addr *addr, int fd), void *arg);
 
-/* Logs and closes the sockets that no rule has taken. NULL is fine. */
-void lb_listen_fds_close_unwanted(struct lb_listen_fds *l);
+/* Logs and closes the sockets that no rule has taken. false: there was none. NULL is fine. */
+bool lb_listen_fds_close_unwanted(struct lb_listen_fds *l);
 /* Closes them silently, as after a failed start. NULL inside is fine. */
 void lb_listen_fds_free(struct lb_listen_fds **pl);
 

@@ -152,4 +152,16 @@ void lb_fd_store_keep_all(struct lb_service *s)
 			LB_COUNTED(list.count, "listener"));
 }
 
-const struct lb_part lb_part_fd_store = {.settle = fd_store_settle};
+/*
+ * systemd's copy must close first. It would go on taking the clients of its address, also from a
+ * wildcard that replaces it, and reset them in the end.
+ */
+static void fd_store_unlisten(struct lb_service *s)
+{
+	if (!lb_supervisor_is_used())
+		return;
+	store.is_behind = true;
+	(void)lb_fd_store_clear();
+}
+
+const struct lb_part lb_part_fd_store = {.unlisten = fd_store_unlisten, .settle = fd_store_settle};

@@ -454,8 +454,8 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	if (!err)
 		err = start_open_admin(start);
 	/* Our copies would go on taking clients after the other daemon has emptied the backlogs. */
-	if (!err)
-		lb_listen_fds_close_unwanted(listen_fds);
+	if (!err && lb_listen_fds_close_unwanted(listen_fds))
+		LB_PARTS_CALL(s, opening, unlisten);
 	if (!err && takeover)
 		err = start_commit(start);
 	if (err)

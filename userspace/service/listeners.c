@@ -352,6 +352,7 @@ void lb_listen_close(struct lb_pending_listeners *p)
 	lb_addresses_free(&p->tcp);
 	lb_addresses_free(&p->udp);
 	lb_addresses_free(&p->was);
+	lb_addresses_free(&p->was_udp);
 }
 
 /* --- start ------------------------------------------------------------------------------------ */
@@ -402,16 +403,32 @@ int lb_listen_prepare(struct lb_pending_listeners *p, const struct lb_config *fr
 	struct lb_service *s = p->s;
 	int err = 0;
 
-	for (size_t i = 0; i < s->rules_count && !err; i++)
-		if (s->rules[i].config && !s->states[i].gone_ms &&
-		    !lb_config_is_udp(s->rules[i].config))
-			err = lb_addresses_add(&p->was, s->rules[i].config, &s->rules[i]);
+	for (size_t i = 0; i < s->rules_count && !err; i++) {
+		const struct lb_rule_config *c = s->rules[i].config;
+
+		if (c && !s->states[i].gone_ms)
+			err = lb_addresses_add(lb_config_is_udp(c) ? &p->was_udp : &p->was, c,
+					       &s->rules[i]);
+	}
 	lb_addresses_sort(&p->was);
 	err = err ?: listen_open_all(l, &tcp);
 	err = err ?: lb_service_add_udp(s, fresh) ?: listen_open_all(l, &udp);
 	lb_addresses_sort(&p->tcp);
 	lb_addresses_sort(&p->udp);
 	return err ?: lb_ranges_serve(&p->ranges, fresh, &tcp, &udp);
+}
+
+static bool listen_lacks_some(const struct lb_addresses *now, const struct lb_addresses *was)
+{
+	for (size_t i = 0; i < was->count; i++)
+		if (!lb_addresses_find(now, was->all[i].addr))
+			return true;
+	return false;
+}
+
+bool lb_listen_closes_some(const struct lb_pending_listeners *p)
+{
+	return listen_lacks_some(&p->tcp, &p->was) || listen_lacks_some(&p->udp, &p->was_udp);
 }
 
 static const struct lb_rule *listen_find_owner(const struct lb_addr *addr, void *addresses)

@@ -20,6 +20,7 @@ struct lb_pending_listeners {
 	struct lb_service *s;
 	struct lb_addresses tcp, udp; /* where rules are to listen */
 	struct lb_addresses was;      /* where TCP rules listen before a reload */
+	struct lb_addresses was_udp;  /* the same for UDP rules */
 	struct lb_pending_listener {
 		struct lb_address at;
 		uint32_t worker;
@@ -45,6 +46,8 @@ int lb_listen_want(struct lb_pending_listeners *p, const struct lb_rule *rule,
 		   const struct lb_rule_config *config);
 /* Opens those that are missing, and changes nothing that serves. 0, or -errno after a message. */
 int lb_listen_prepare(struct lb_pending_listeners *p, const struct lb_config *fresh);
+/* Whether lb_listen_commit() will close a listener. */
+bool lb_listen_closes_some(const struct lb_pending_listeners *p);
 /* Moves listeners to their new rules, closes the others, and starts the new ones. */
 void lb_listen_commit(struct lb_pending_listeners *p);
 

@@ -275,6 +275,8 @@ static void reload_commit(struct plan *p)
 {
 	struct lb_service *s = p->s;
 
+	if (lb_listen_closes_some(&p->listeners))
+		LB_PARTS_CALL(s, opening, unlisten);
 	for (size_t i = 0; i < p->count; i++)
 		lb_nat_service_expect(s->nat_service, p->targets[i].rule, p->targets[i].config);
 	lb_admission_expect(s->admission, &p->listeners.was, &p->listeners.tcp);

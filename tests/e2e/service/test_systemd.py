@@ -23,7 +23,7 @@ from lbtest.acceptor import Acceptor
 from lbtest.activation import HAND_IN, hand_in
 from lbtest.backends import Backend
 from lbtest.daemon import rule
-from lbtest.net import BACKEND, LB
+from lbtest.net import BACKEND, CLIENT, LB
 from lbtest.process import run, wait_until
 from lbtest.shipped import flow_on_nat
 from lbtest.talk import Talk
@@ -244,6 +244,7 @@ class Store(Manager):
         self.runtime = folder / "run"
         self.runtime.mkdir()
         self.kept = []  # (name, descriptor)
+        self.before_removal = []  # functions to call once
         self.lock, self.over = threading.Lock(), threading.Event()
         self.thread = threading.Thread(target=self._keep_listening)
         self.thread.start()
@@ -275,6 +276,8 @@ class Store(Manager):
                     else:
                         os.close(fd)
                 if "FDSTOREREMOVE" in said:
+                    while self.before_removal:
+                        self.before_removal.pop()()
                     self.drop(said["FDNAME"])
         return self.heard
 
@@ -433,6 +436,40 @@ def test_the_store_follows_reloads_and_upgrades_and_outlasts_a_crash(net, daemon
     assert d.spawn().process.wait(10) == 1
     assert not ports(net)
     d.kill()
+
+
+@pytest.mark.parametrize("command", ["reload", "upgrade"])
+@pytest.mark.parametrize("protocol", ["tcp", "udp"])
+def test_a_stored_listener_takes_no_client_from_the_wildcard_that_replaces_it(
+        net, daemon, store, protocol, command):
+    """A client comes at the last moment at which the store has the specific socket."""
+    def listening_at(host):
+        return config(rules=[rule("r", f"{host}:{LISTEN[1]}", ["%s:%d" % BACK], protocol=protocol,
+                                  acceleration="relay")])
+
+    def come():
+        with contextlib.suppress(OSError):
+            client.connect(LISTEN)
+            client.send(b"hello")
+            # The daemon waits a second for the store.
+            select.select([server], [], [], 0.7)
+
+    kind = socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM
+    with net.call(CLIENT, socket.socket, socket.AF_INET, kind) as client, \
+            net.call(BACKEND, socket.socket, socket.AF_INET, kind) as server:
+        server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        server.bind(BACK)
+        if protocol == "tcp":
+            server.listen()
+        d = store.start(daemon(listening_at(LISTEN[0]), wrap=store.wrap()))
+        store.before_removal.append(come)
+        d.configure(listening_at("0.0.0.0"))
+        d.pid = d.ctl(command).get("pid", d.pid)
+        has_arrived = select.select([server], [], [], 5)[0]
+        wait_until(lambda: store.listen() and store.kept and not ports(net), 10,
+                   "the store has the wildcard")
+    d.stop()
+    assert has_arrived
 
 
 def test_a_daemon_stands_in_until_a_restart_succeeds(net, daemon, store):

@@ -4,8 +4,8 @@
  * lb_part, and gets its turn in the two arrays of daemon/parts.c.
  *
  *   start     restore, open, workers_ready, cluster_ready, (capabilities are dropped), start,
- *             (workers run), in a takeover restore and settle, then serve, settle
- *   reload    prepare, (the rules change), reloaded, settle; after a failure abort
+ *             (workers run), unlisten, in a takeover restore and settle, then serve, settle
+ *   reload    prepare, unlisten, (the rules change), reloaded, settle; after a failure abort
  *   takeover  save, release, save, silence, hand_over, settle; on failure abort, reclaim, serve
  *   stop      settle until the drain, halt, (workers end), finish, (workers are freed), close
  */
@@ -60,6 +60,8 @@ struct lb_part {
 	/* After changes of the host, and each second. In the thread `host`, or while that waits. */
 	void (*host_changed)(struct lb_service *s);
 	int (*prepare)(struct lb_service *s, const struct lb_config *fresh);
+	/* A reload or a start is about to leave some address without its listener. */
+	void (*unlisten)(struct lb_service *s);
 	void (*reloaded)(struct lb_service *s);
 	void (*abort)(struct lb_service *s); /* undoes prepare or save, which need not have run */
 	/* Follows a new state of the process, or a reload. Comes last, and may wait for clients. */
