@@ -330,6 +330,17 @@ def counters(d):
             not key[0].startswith(("l4lb_log", "process_"))}
 
 
+def test_a_takeover_with_a_corrected_file_ends_the_alarm_of_a_refused_reload(daemon, family):
+    d = daemon(config(one())).start()
+    d.config.write_text("typo: 1")
+    reload(d, good=False)
+    new = family(take_over(d, config(one(back=(1,)))))
+    wait_ended(d)
+    assert new.metric("l4lb_reloads_total", result="refused") == 1
+    assert new.metric("l4lb_last_reload_applied") == 1
+    new.stop()
+
+
 def test_no_counter_decreases_during_a_takeover(net, daemon, family, echo, busy):
     """
     Counters of rules, backends and reloads never decrease; read continuously during takeovers.

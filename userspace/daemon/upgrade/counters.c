@@ -443,7 +443,7 @@ static json_t *counters_write_reloads(const struct lb_reload_report *r)
 
 /*
  * Reads the results of reloads. The generation rises by one, because this daemon has read the file
- * once more.
+ * once more. That file is in force, so an earlier refusal no longer counts as the last result.
  */
 static void counters_read_reloads(const json_t *j, struct lb_reload_report *r)
 {
@@ -454,7 +454,7 @@ static void counters_read_reloads(const json_t *j, struct lb_reload_report *r)
 	r->applied = lb_parcel_number_at(j, "applied");
 	r->refused = lb_parcel_number_at(j, "refused");
 	r->last_s = lb_parcel_number_at(j, "last_s");
-	r->results = lb_parcel_number_at(j, "results");
+	r->results = lb_parcel_number_at(j, "results") | 1;
 }
 
 /* --- the parts -------------------------------------------------------------------------------- */
