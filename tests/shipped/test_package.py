@@ -341,6 +341,16 @@ def test_clients_wait_for_a_killed_stand_in_but_not_for_a_daemon_that_cannot_sta
     host.wait('[ -z "$(ss -Hltun)" ]')
 
 
+def test_the_service_runs_without_a_supervisor_where_pidfd_open_is_refused(host):
+    host.write(DROP_IN, "[Service]\nSystemCallFilter=~pidfd_open\nTimeoutStartSec=20s")
+    serve(host)
+    assert unit(host, "MainPID") == str(daemon(host))
+    host.sh("lbctl upgrade; systemctl restart layer4-lb")
+    close(hold(host))
+    host.sh("systemctl stop layer4-lb")
+    assert_gone(host)
+
+
 @pytest.mark.parametrize("crash", [False, True])
 def test_old_daemons_that_keep_tls_flows_delay_no_start_and_end_with_a_stop(host, crash):
     serve(host, upgrade_drain_ms="1h")

@@ -336,6 +336,12 @@ int lb_supervisor_run(const struct lb_supervisor_opts *opts)
 	}
 	if (!lb_notify_is_heard() || !lb_restart_file_path(LB_RESTART_SOCKET, path) || self == 1)
 		return -1;
+	/* An old kernel or a filter of system calls may leave us no way to watch the daemon. */
+	supervisor_watch(&s, self);
+	if (s.pidfd < 0 && !getenv(VARIABLE)) {
+		lb_warn("pidfd_open: %s, so a restart will drain all flows", strerror(errno));
+		return -1;
+	}
 	if (!supervisor_resume(&s))
 		s.socket = lb_notify_listen(path);
 	if (s.socket < 0 || supervisor_open_signals(&s)) {
