@@ -387,6 +387,10 @@ def test_a_service_that_ran_as_root_keeps_root_until_its_override_is_removed(hos
         upgrade(host)
         replace(host, "systemctl restart layer4-lb")
     assert user(host) == "root"
+    spoil, mend, cause = FAULTS["a broken binary"]
+    assert not host.succeeds(f"{spoil}; systemctl restart layer4-lb")
+    host.wait(f"systemctl status -n 20 layer4-lb | grep '{cause}'", 20)
+    replace(host, mend)
     replace(host, """rm /etc/systemd/system/layer4-lb.service.d/as-root.conf
         systemctl daemon-reload; systemctl restart layer4-lb""")
     assert user(host) == "layer4-lb"
