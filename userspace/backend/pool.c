@@ -530,7 +530,7 @@ int lb_pool_snapshot_left(struct lb_pool *pool, struct lb_backend ***ret, uint32
 	pthread_mutex_lock(&pool->lock);
 	lb_list_for_each (node, &pool->left)
 		n++;
-	*ret = calloc(n + 1, sizeof(struct lb_backend *));
+	*ret = n ? calloc(n, sizeof(struct lb_backend *)) : NULL;
 	*count = *ret ? n : 0;
 	for (struct lb_list *node = pool->left.next; *ret && node != &pool->left;
 	     node = node->next) {
@@ -538,7 +538,7 @@ int lb_pool_snapshot_left(struct lb_pool *pool, struct lb_backend ***ret, uint32
 		(*ret)[n]->holders++;
 	}
 	pthread_mutex_unlock(&pool->lock);
-	return *ret ? 0 : -ENOMEM;
+	return n ? -ENOMEM : 0; /* n backends are not in the array */
 }
 
 void lb_pool_snapshot_free(struct lb_backend ***backends, uint32_t count)

@@ -106,18 +106,15 @@ static int outline_fill_route(struct lb_outline *o, const struct lb_sni_config *
 	return err || o->matches.count ? err : outline_mark(&o->matches, 0);
 }
 
-static int outline_fill_rule(struct lb_outline *o, const struct lb_rule_config *rule)
+int lb_outline_mark_backends(struct lb_outline *o)
 {
-	int err = 0;
+	const struct lb_rule_config *c = o->config;
+	int err = c ? outline_mark_backends(&o->backends, c->backends, c->backends_count) : 0;
 
-	o->listen = calloc(rule->listen_on_count + 1, sizeof(*o->listen));
-	if (!o->listen)
-		return -ENOMEM;
-	for (; o->listen_count < rule->listen_on_count; o->listen_count++)
-		o->listen[o->listen_count] = rule->listen_on[o->listen_count];
-	for (size_t i = 0; i < rule->sni_count && !err; i++)
-		err = outline_mark_backends(&o->backends, rule->sni[i].backends,
-					    rule->sni[i].backends_count);
+	for (size_t i = 0; c && !o->of && i < c->sni_count && !err; i++)
+		err = outline_mark_backends(&o->backends, c->sni[i].backends,
+					    c->sni[i].backends_count);
+	outline_sort_marks(&o->backends);
 	return err;
 }
 
@@ -134,11 +131,13 @@ struct lb_outline *lb_outlines_add(struct lb_outlines *all, const struct lb_rule
 
 	*o = (struct lb_outline){
 		.name = config->name, .of = of, .udp = lb_config_is_udp(config), .config = config};
-	if (outline_mark_backends(&o->backends, config->backends, config->backends_count) ||
-	    (of ? outline_fill_route(o, config->written) : outline_fill_rule(o, config)))
+	if (!of) {
+		o->listen = config->listen_on;
+		o->listen_count = config->listen_on_count;
+	} else if (outline_fill_route(o, config->written)) {
 		return NULL;
+	}
 	outline_sort_marks(&o->matches);
-	outline_sort_marks(&o->backends);
 	return o;
 }
 
@@ -158,7 +157,8 @@ int lb_outlines_of(struct lb_outlines *o, const struct lb_config *config)
 void lb_outlines_fini(struct lb_outlines *o)
 {
 	for (size_t i = 0; i < o->count; i++) {
-		free(o->all[i].listen);
+		if (!o->all[i].config)
+			free(o->all[i].listen);
 		free(o->all[i].matches.all);
 		free(o->all[i].backends.all);
 	}
@@ -194,12 +194,12 @@ static json_t *outline_write_listen(const struct lb_outline *o)
 static int outline_write(json_t *list, const struct lb_rule_config *config, size_t of)
 {
 	LB_AUTO(lb_outlines_fini) struct lb_outlines one = {0};
-	const struct lb_outline *o = NULL;
+	struct lb_outline *o = NULL;
 	json_t *item;
 
 	if (!lb_outlines_init(&one, 1))
 		o = lb_outlines_add(&one, config, config->of ? one.all : NULL);
-	if (!o)
+	if (!o || lb_outline_mark_backends(o))
 		return -ENOMEM;
 	if (config->of)
 		item = json_pack("{s:s,s:I,s:o,s:o}", "name", o->name, "of", (json_int_t)of,

@@ -21,7 +21,7 @@ struct lb_outline {
 	const char *name;      /* borrowed; "rule/route" for a route */
 	struct lb_outline *of; /* the rule of a route; NULL: this is a rule */
 	bool udp;
-	struct lb_listen_config *listen; /* of a rule */
+	struct lb_listen_config *listen; /* of a rule; borrowed from <config>, if there is one */
 	size_t listen_count;
 	struct lb_marks matches;  /* of a route: its server names, or else its other conditions */
 	struct lb_marks backends; /* those in the file; a rule has those of its routes too */
@@ -50,6 +50,8 @@ struct lb_outline *lb_outlines_add(struct lb_outlines *o, const struct lb_rule_c
 				   struct lb_outline *of);
 /* Makes the outlines of <config>, in the order of lb_config_all_at(). Returns 0 or -ENOMEM. */
 int lb_outlines_of(struct lb_outlines *o, const struct lb_config *config);
+/* Both leave out the backends, which few reloads need. This adds them, once. 0 or -ENOMEM. */
+int lb_outline_mark_backends(struct lb_outline *o);
 void lb_outlines_fini(struct lb_outlines *o);
 
 /* Returns an array with the outlines of <config>. NULL: out of memory. */

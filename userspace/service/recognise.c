@@ -83,6 +83,7 @@ static int recognise_changed(struct lb_kinship *k, bool routes)
 	LB_AUTO_FREE struct lb_outline **left =
 		calloc(k->was.count + 1, sizeof(struct lb_outline *));
 	size_t count = 0;
+	int err = 0;
 
 	if (!left)
 		return -ENOMEM;
@@ -90,11 +91,16 @@ static int recognise_changed(struct lb_kinship *k, bool routes)
 		for (struct lb_outline *was = k->was.all; was < k->was.all + k->was.count; was++)
 			if (!was->same && !!was->of == routes && was->retired == retired)
 				left[count++] = was;
-	for (size_t e = 0; e < LB_ARRAY_SIZE(evidence); e++)
+	for (size_t i = 0; i < count && !err; i++)
+		err = lb_outline_mark_backends(left[i]);
+	for (size_t i = 0; i < k->is.count && count && !err; i++)
+		if (recognise_is_open(&k->is.all[i], routes))
+			err = lb_outline_mark_backends(&k->is.all[i]);
+	for (size_t e = 0; e < LB_ARRAY_SIZE(evidence) && !err; e++)
 		for (struct lb_outline *is = k->is.all; is < k->is.all + k->is.count; is++)
 			for (size_t i = 0; i < count && recognise_is_open(is, routes); i++)
 				recognise_try(left[i], is, evidence[e]);
-	return 0;
+	return err;
 }
 
 /* --- merges ----------------------------------------------------------------------------------- */
