@@ -33,6 +33,7 @@ struct lb_drain_terms lb_admin_terms_of(const struct lb_admin_job *job)
 	const struct lb_admin_request *r = &job->request;
 
 	_Static_assert(LB_ADMIN_NEVER == LB_DRAIN_NEVER, "a request's value is the drain's");
+	/* NOLINTNEXTLINE(misc-redundant-expression): they are meant to be equal */
 	_Static_assert(LB_ADMIN_NO_DEADLINE == LB_DRAIN_OPEN, "a request's value is the drain's");
 	return (struct lb_drain_terms){r->deadline_ms, r->close_idle_ms, r->wait_ms};
 }

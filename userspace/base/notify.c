@@ -200,13 +200,16 @@ uint64_t lb_notify_watchdog_us(void)
 
 int lb_notify_listen(const char *path)
 {
-	LB_AUTO_CLOSE int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+	LB_AUTO_CLOSE int fd = -1;
 	struct sockaddr_un addr;
 	socklen_t len;
-	int err = fd < 0 ? -errno : notify_address_of(path, &addr, &len);
+	int err = notify_address_of(path, &addr, &len);
 
 	if (err)
 		return err;
+	fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+	if (fd < 0)
+		return -errno;
 	(void)unlink(path);
 	/* bind(2) gives the file the mode of the socket. */
 	if (fchmod(fd, 0600) || setsockopt(fd, SOL_SOCKET, SO_PASSCRED, &(int){1}, sizeof(int)) ||

@@ -39,7 +39,7 @@ static void acl_cut_rule(struct lb_service *s, const struct lb_rule *rule, const
 
 bool lb_acl_cut_ends(const struct lb_rule *rule, const struct lb_addr *client)
 {
-	rule = rule->of ?: rule;
+	rule = lb_rule_whole(rule);
 	return acl_cut_is_wanted(rule) && !lb_acl_allows(rule->acl, client);
 }
 

@@ -46,7 +46,7 @@ struct lb_outlines {
 /* Makes room for <most> outlines. Returns 0 or -ENOMEM. */
 int lb_outlines_init(struct lb_outlines *o, size_t most);
 /* Appends the outline of a rule, or of a route of <of>. NULL: out of memory. */
-struct lb_outline *lb_outlines_add(struct lb_outlines *o, const struct lb_rule_config *config,
+struct lb_outline *lb_outlines_add(struct lb_outlines *all, const struct lb_rule_config *config,
 				   struct lb_outline *of);
 /* Makes the outlines of <config>, in the order of lb_config_all_at(). Returns 0 or -ENOMEM. */
 int lb_outlines_of(struct lb_outlines *o, const struct lb_config *config);

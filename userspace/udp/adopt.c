@@ -199,9 +199,10 @@ static const struct owner *adopt_owner_of(struct adopt *a, const struct lb_udp_f
 
 void lb_udp_adopt_enter(struct lb_udp_entry *e, struct lb_backend *backend)
 {
-	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
+	struct lb_udp_flow *f = lb_udp_flow_of(e);
+	const struct lb_addr client = lb_udp_client_of(f);
 
-	lb_udp_flow_of(e)->rule = lb_hash_name(e->rule->config->name);
+	f->rule = lb_hash_name(e->rule->config->name);
 	lb_slots_adopt_all(&e->slots, backend, &client);
 	lb_udp_offload_follow_rule(e);
 	lb_udp_offload_note_path(e, false);

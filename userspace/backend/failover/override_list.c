@@ -100,8 +100,9 @@ static bool overrides_report(const struct call *c, const struct lb_backend *b,
 
 static json_t *overrides_time(uint64_t ms, uint64_t from_ms)
 {
-	return ms == LB_DRAIN_NEVER ? json_string("never")
-				    : json_integer((json_int_t)(from_ms + ms));
+	const uint64_t at_ms = from_ms + ms;
+
+	return ms == LB_DRAIN_NEVER ? json_string("never") : json_integer((json_int_t)at_ms);
 }
 
 /* Adds the terms of the drain of <b>. If it drains <as_usual>, only those that a command gave. */
