@@ -29,6 +29,7 @@ class Observed(NamedTuple):
     clients: list[Noticed]
     bystanders: list[Noticed]
     paths: dict[tuple[str, int], str]
+    event_ended: float = 0  # in the time of Noticed.began
 
 
 def endpoint(address: str, port: int) -> str:
@@ -91,11 +92,13 @@ class Site:
         for crowd in crowds:
             assert crowd.stdin
             crowd.stdin.close()
+        began = time.monotonic()
         time.sleep(EVENT_AFTER_SECONDS)
         getattr(self, story.event.replace("-", "_"))()
+        event_ended = time.monotonic() - began
         bystanders, clients = map(self.answer, crowds)
         self.balancer.keep_logs()
-        return Observed(clients, bystanders, self.balancer.paths())
+        return Observed(clients, bystanders, self.balancer.paths(), event_ended)
 
     def reload(self, rules: list[Rule]) -> None:
         self.balancer.write(rules)

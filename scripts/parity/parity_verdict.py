@@ -21,6 +21,7 @@ WORDS = {**VALUES, "who": ("client", "bystander"), "traffic": (ARRIVAL, *TRAFFIC
 # for so many seconds longer than HAProxy's.
 GRACE_SECONDS = {"crash": 1, "backend-restarts": 1, "backend-vanishes": 1, "rollback": 2, "stop": 2}
 LAST_ARRIVALS = 15  # show how the bystanders are served in the end
+LEAST_ARRIVALS = 3  # fewer may all be those that renew a lease
 
 
 class Difference(NamedTuple):
@@ -126,6 +127,9 @@ def compare_conditions(ours: Observed, theirs: Observed) -> Iterator[Difference]
         if after < min(before, other):
             yield Difference("bystander", ARRIVAL, SEGMENTS, f"the {sender}'s have shrunk from "
                              f"{before} to {after} bytes; with HAProxy they have {other}")
+    # Sockets serve new clients during a takeover, and a slow one lasts into the last arrivals.
+    later = [n for n in last if n.began > ours.event_ended]
+    last = later if len(later) >= LEAST_ARRIVALS else last
     then, now = (statistics.fmean(ours.paths.get(("other", n.port)) == "nat" for n in group)
                  for group in (first, last))
     if now < then / 3:
