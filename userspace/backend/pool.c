@@ -355,7 +355,7 @@ struct lb_backend *lb_pool_hold(struct lb_backend *b)
 	return b;
 }
 
-static void pool_add_counts(struct lb_backend_counts *to, const struct lb_backend_counts *from)
+void lb_backend_counts_add(struct lb_backend_counts *to, const struct lb_backend_counts *from)
 {
 	uint64_t *sums = (uint64_t *)to;
 	const uint64_t *parts = (const uint64_t *)from;
@@ -370,8 +370,8 @@ bool lb_pool_put_locked(struct lb_backend *b)
 		return false;
 	lb_list_remove(&b->node);
 	/* Add the counters under the same lock as the removal, so that no sum ever falls. */
-	pool_add_counts(&b->entry->gone, &b->counts);
-	pool_add_counts(&b->entry->gone, &b->before);
+	lb_backend_counts_add(&b->entry->gone, &b->counts);
+	lb_backend_counts_add(&b->entry->gone, &b->before);
 	if (b->entry->gone_peak < lb_backend_peak(b))
 		b->entry->gone_peak = lb_backend_peak(b);
 	return true;
@@ -719,8 +719,12 @@ static void pool_add_to_row(struct lb_pool_row *rows, const struct lb_backend *b
 	row->active += lb_backend_active(b);
 	if (row->peak < lb_backend_peak(b))
 		row->peak = lb_backend_peak(b);
-	pool_add_counts(&row->counts, &b->counts);
-	pool_add_counts(&row->counts, &b->before);
+	lb_backend_counts_add(&row->counts, &b->counts);
+	lb_backend_counts_add(&row->counts, &b->before);
+	if (!in_set) {
+		lb_backend_counts_add(&row->former, &b->counts);
+		lb_backend_counts_add(&row->former, &b->before);
+	}
 }
 
 static uint32_t pool_count_entries(const struct lb_pool *pool)
@@ -741,8 +745,8 @@ static void pool_fill_rows(struct lb_pool *pool, struct lb_pool_row *rows)
 
 		e->holders++;
 		e->row = n;
-		rows[n++] =
-			(struct lb_pool_row){.entry = e, .peak = e->gone_peak, .counts = e->gone};
+		rows[n++] = (struct lb_pool_row){
+			.entry = e, .peak = e->gone_peak, .counts = e->gone, .former = e->gone};
 	}
 	for (uint32_t i = 0; i < pool->count; i++)
 		pool_add_to_row(rows, pool->backends[i], true);
@@ -769,14 +773,14 @@ int lb_pool_rows(struct lb_pool *pool, struct lb_pool_row **ret, uint32_t *count
 void lb_pool_add_counts(struct lb_pool_entry *entry, const struct lb_backend_counts *more)
 {
 	pthread_mutex_lock(&entry->pool->lock);
-	pool_add_counts(&entry->gone, more);
+	lb_backend_counts_add(&entry->gone, more);
 	pthread_mutex_unlock(&entry->pool->lock);
 }
 
 void lb_pool_add_backend_counts(struct lb_backend *b, const struct lb_backend_counts *more)
 {
 	pthread_mutex_lock(&b->pool->lock);
-	pool_add_counts(&b->before, more);
+	lb_backend_counts_add(&b->before, more);
 	pthread_mutex_unlock(&b->pool->lock);
 }
 
@@ -784,7 +788,7 @@ void lb_pool_read_counts(const struct lb_backend *b, struct lb_backend_counts *r
 {
 	pthread_mutex_lock(&b->pool->lock);
 	*ret = b->before;
-	pool_add_counts(ret, &b->counts);
+	lb_backend_counts_add(ret, &b->counts);
 	pthread_mutex_unlock(&b->pool->lock);
 }
 

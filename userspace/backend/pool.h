@@ -317,9 +317,11 @@ struct lb_pool_row {
 	uint64_t active;
 	uint64_t peak; /* not a sum: the highest lb_backend_peak() */
 	struct lb_backend_counts counts;
+	struct lb_backend_counts former; /* the part of <counts> from backends outside the set */
 };
 /* Makes an array with a row for each entry, in the order of lb.yaml. Returns 0 or -ENOMEM. */
 int lb_pool_rows(struct lb_pool *pool, struct lb_pool_row **ret, uint32_t *count);
+void lb_backend_counts_add(struct lb_backend_counts *to, const struct lb_backend_counts *from);
 /* Adds counters of an earlier daemon, as if they came from freed backends. */
 void lb_pool_add_counts(struct lb_pool_entry *entry, const struct lb_backend_counts *more);
 /* Adds counters that an earlier daemon had for the address of <b>. */

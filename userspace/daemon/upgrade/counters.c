@@ -170,14 +170,15 @@ static json_t *counters_write_counts(const struct lb_backend_counts *counts)
 	return counters_write_fields(backend_fields, LB_ARRAY_SIZE(backend_fields), counts);
 }
 
-/* Writes the counters of <b>, its peak and its recent times. */
-static json_t *counters_write_backend(const struct lb_backend *b)
+/* Writes the counters of <b>, its peak and its recent times. Adds the counters to <sum>. */
+static json_t *counters_write_backend(const struct lb_backend *b, struct lb_backend_counts *sum)
 {
 	struct lb_backend_counts counts;
 	uint64_t mean;
 	json_t *j;
 
 	lb_pool_read_counts(b, &counts);
+	lb_backend_counts_add(sum, &counts);
 	j = counters_write_counts(&counts);
 	json_object_set_new(j, "flows", json_integer((json_int_t)lb_backend_active(b)));
 	json_object_set_new(j, "peak", json_integer((json_int_t)lb_backend_peak(b)));
@@ -200,20 +201,26 @@ static void counters_read_figures(const json_t *j, struct lb_backend *b)
 	}
 }
 
-/* Writes the counters of each address of <entry>. Their sum may be less than that of the entry. */
-static json_t *counters_write_addresses(const struct lb_pool_entry *entry,
-					struct lb_backend *const *backends, uint32_t count)
+/*
+ * Writes the counters of an entry and of each of its addresses. They rise meanwhile, so each is
+ * read only once: if an address were ahead of its entry, the next daemon would count that twice.
+ */
+static json_t *counters_write_entry(const struct lb_pool_row *row,
+				    struct lb_backend *const *backends, uint32_t count)
 {
-	json_t *j = json_object();
+	struct lb_backend_counts sum = row->former;
+	json_t *addresses = json_object(), *j;
 
 	for (uint32_t i = 0; i < count; i++) {
 		char addr[LB_ADDR_STR_MAX];
 
-		if (backends[i]->entry != entry)
+		if (backends[i]->entry != row->entry)
 			continue;
-		json_object_set_new(j, lb_server_addr_format(&backends[i]->addr, addr),
-				    counters_write_backend(backends[i]));
+		json_object_set_new(addresses, lb_server_addr_format(&backends[i]->addr, addr),
+				    counters_write_backend(backends[i], &sum));
 	}
+	j = counters_write_counts(json_object_size(addresses) ? &sum : &row->counts);
+	json_object_set_new(j, "addresses", addresses);
 	return j;
 }
 
@@ -227,14 +234,11 @@ static json_t *counters_write_backends(struct lb_pool *pool, const struct lb_poo
 	/* Without memory the addresses are missing: then only the sums go on. */
 	(void)lb_pool_snapshot(pool, &backends, &backends_count);
 	for (uint32_t i = 0; i < count; i++) {
-		json_t *row = counters_write_counts(&rows[i].counts);
 		char key[KEY_MAX];
 
-		json_object_set_new(
-			row, "addresses",
-			counters_write_addresses(rows[i].entry, backends, backends_count));
 		counters_key_of(j, rows[i].entry->config.addr, key);
-		json_object_set_new(j, key, row);
+		json_object_set_new(j, key,
+				    counters_write_entry(&rows[i], backends, backends_count));
 	}
 	lb_pool_snapshot_free(&backends, backends_count);
 	return j;
