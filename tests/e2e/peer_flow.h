@@ -88,13 +88,23 @@ static inline void pause_ms(const struct peer_plan *plan, uint64_t ms)
 	poll(NULL, 0, (int)(ms < left ? ms : left));
 }
 
-/* Waits for <events>. 0: they, or an error that the next call returns; else -ETIMEDOUT. */
+/*
+ * Waits for <events>. 0: they, or an error that the next call returns; else -ETIMEDOUT. A flow is
+ * not quiet while its other direction moves.
+ */
 static inline int flow_wait(struct peer_flow *f, short events)
 {
 	struct pollfd p = {.fd = f->fd, .events = events};
-	int left = left_ms(f->plan), quiet = (int)f->plan->quiet_ms;
+	uint64_t moved;
 
-	return poll(&p, 1, quiet < left ? quiet : left) > 0 ? 0 : -ETIMEDOUT;
+	do {
+		int left = left_ms(f->plan), quiet = (int)f->plan->quiet_ms;
+
+		moved = f->sent + f->received;
+		if (poll(&p, 1, quiet < left ? quiet : left) > 0)
+			return 0;
+	} while (moved != f->sent + f->received && left_ms(f->plan));
+	return -ETIMEDOUT;
 }
 
 /* Waits for the receiving thread, or until the deadline. */
