@@ -121,14 +121,15 @@ static bool reroute_may_depend_on_marks(const struct lb_graft *g, unsigned int l
 
 /*
  * Whether netfilter translates leg <leg>'s packets before the program sees them, which it does on
- * bridges. They fit our socket then, but a graft's packets would leave untranslated.
+ * bridges and for peers on this host. They fit our socket then, but a graft's packets would reach
+ * the peer untranslated.
  */
 static bool reroute_is_translated(const struct lb_graft *g, unsigned int leg)
 {
 	uint32_t leaves_by = g->leg[leg ^ 1].ifindex;
 	struct lb_tuple tuple;
 
-	if (!leaves_by || !lb_conntrack_sees_bridge(leaves_by))
+	if (leaves_by && !lb_conntrack_sees_bridge(leaves_by))
 		return false;
 	lb_graft_tuple(g, leg, &tuple);
 	return lb_conntrack_find(&tuple) == LB_CONNTRACK_TRANSLATED;

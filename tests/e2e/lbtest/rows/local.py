@@ -107,6 +107,30 @@ def untracked_in_output_alone(s):
     s.expect("A A A")
 
 
+# --- the host translates a client on this host ----------------------------------------------------
+
+
+def translated_client_row(name, nat_rule, source, port):
+    """A forwarded answer keeps the backend's entry of conntrack, so nothing translates it back."""
+    def play(s):
+        firewall(s)
+        s.run(f"iptables -t nat -I {nat_rule}")
+        start(s)
+        for _ in range(2):
+            client = s.connect(source, side=LB, port=port)
+            client.address = client.address.replace(source, LB_ADDR[4])
+            assert [client.echo(50000) for _ in range(20)] == ["echo"] * 20
+            s.close(client)
+            assert s.line_of(client)["carrier"] != "graft"
+    row(play, name)
+
+
+translated_client_row("masqueraded_client_on_this_host",
+                      f"POSTROUTING -p tcp --dport {PORT} -j MASQUERADE", LB_BACK_ADDR[4], PORT)
+translated_client_row("redirected_client_on_this_host",
+                      f"OUTPUT -p tcp --dport 80 -j DNAT --to {LB_ADDR[4]}:{PORT}", LB_ADDR[4], 80)
+
+
 # --- packets on lo have to pass OUTPUT ------------------------------------------------------------
 
 
