@@ -101,6 +101,9 @@ int lb_rule_segment(const struct lb_service *s, const struct lb_rule *rule)
 	if (!s->grafts || lb_config_is_udp(config) ||
 	    lb_rule_paths(config).asked < LB_CARRIER_GRAFT)
 		return 0;
+	/* A route may pass on the TLS that its rule would terminate. */
+	if (!config->sni_count && lb_rule_why_not(config, LB_CARRIER_GRAFT))
+		return 0;
 	return rule_least_segment(s, rule, config->sni_count);
 }
 

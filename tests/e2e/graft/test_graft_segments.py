@@ -17,6 +17,7 @@ from lbtest.nat import successor  # a fixture
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import wait_until
 from lbtest.talk import Talk, positions
+from lbtest.tls_rule import ca, pair  # fixtures
 
 # --- sizes, checksums, options ------------------------------------------------------------------
 
@@ -87,6 +88,17 @@ def two_rules(daemon):
                                 acceleration="graft") for port in (LISTEN, LISTEN + 64)]}).start()
     skip_without("graft", lb)
     return lb
+
+
+def test_clients_of_a_rule_that_cannot_graft_keep_their_large_segments(daemon, net, pair):
+    keys = {LISTEN: {}, LISTEN + 64: {"tls": {"cert": str(pair.cert), "key": str(pair.key)}}}
+    with mtu(net, [CLIENT], 9000):
+        lb = daemon({"rules": [rule(f"r{port}", f"{LB_ADDR[4]}:{port}", [f"{BACKEND_ADDR[4]}:1"],
+                                    acceleration="graft", **keys[port]) for port in keys]}).start()
+        skip_without("graft", lb)
+        for port, mss in zip(keys, (1460, 9000 - 40)):
+            with net.connect(LB_ADDR[4], port) as client:
+                assert mss_of(client) == mss
 
 
 @pytest.mark.parametrize("mss", [536, 1400])
