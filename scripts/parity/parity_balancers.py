@@ -20,8 +20,8 @@ from parity_wire import SITE_NAME
 DEBIAN = "13"
 COMMAND_SECONDS = 120
 PEM = "/etc/site.pem"
-# The time that a deploy script gives a drain. The traffic ends earlier.
-WAIT = "5min"
+# The time that a deploy script gives a drain. The traffic ends earlier, unless a flow hangs.
+WAIT = "45s"
 
 
 class Rule(NamedTuple):
@@ -39,6 +39,7 @@ class Balancer(ABC):
     def __init__(self, net: StoryNet) -> None:
         self.net, self.folder = net, Path(net.run_dir, "host")
         self.shipped = ""
+        self.undrained = ""  # the error of a drain whose connections have outlasted WAIT
 
     def sh(self, script: str, stdin: bytes = b"", check: bool = True) -> str:
         """Runs commands on the host, and logs them."""
@@ -134,11 +135,19 @@ class Ours(Balancer):
     def pool(self, rule: str) -> str:
         return f"{rule}/site" if self.net.story.rule == "sni" else rule
 
+    def await_drain(self, command: str) -> None:
+        try:
+            self.sh(f"lbctl {command} --wait {WAIT}")
+        except RuntimeError as error:
+            if f"after {WAIT}:" not in str(error):
+                raise
+            self.undrained = str(error).splitlines()[0]
+
     def drain(self, rule: str, backend: str) -> None:
-        self.sh(f"lbctl set {self.pool(rule)} {backend}=drain --wait {WAIT}")
+        self.await_drain(f"set {self.pool(rule)} {backend}=drain")
 
     def remove(self, rules: list[Rule], backend: str) -> None:
-        self.sh(f"lbctl remove {self.pool(rules[0].name)} {backend} --wait {WAIT}")
+        self.await_drain(f"remove {self.pool(rules[0].name)} {backend}")
 
     def upgrade(self) -> None:
         self.sh("lbctl upgrade")

@@ -30,6 +30,7 @@ class Observed(NamedTuple):
     bystanders: list[Noticed]
     paths: dict[tuple[str, int], str]
     event_ended: float = 0  # in the time of Noticed.began
+    undrained: str = ""  # see Balancer
 
 
 def endpoint(address: str, port: int) -> str:
@@ -98,7 +99,8 @@ class Site:
         event_ended = time.monotonic() - began
         bystanders, clients = map(self.answer, crowds)
         self.balancer.keep_logs()
-        return Observed(clients, bystanders, self.balancer.paths(), event_ended)
+        return Observed(clients, bystanders, self.balancer.paths(), event_ended,
+                        self.balancer.undrained)
 
     def reload(self, rules: list[Rule]) -> None:
         self.balancer.write(rules)

@@ -139,6 +139,8 @@ def compare_conditions(ours: Observed, theirs: Observed) -> Iterator[Difference]
 def compare(story: Story, ours: Observed, theirs: Observed, slack: float) -> list[Difference]:
     check_control(theirs)
     found = list(compare_conditions(ours, theirs))
+    if ours.undrained:
+        found.append(Difference("client", "unknown", HUNG, ours.undrained))
     for who, mine, others, interval in (
             ("client", ours.clients, theirs.clients, INTERVALS.get(story.rule, INTERVALS["busy"])),
             ("bystander", ours.bystanders, theirs.bystanders, INTERVALS["bystanders"])):

@@ -63,6 +63,10 @@ def test_bystanders_keep_segments_and_path():
     assert harms(observed(path="relay"), observed()) == ["path"]
 
 
+def test_flows_that_outlast_the_wait_for_a_drain_have_hung():
+    assert harms(observed()._replace(undrained="27 flows"), observed()) == ["hung"]
+
+
 def test_a_story_that_haproxy_cannot_serve_proves_nothing():
     with pytest.raises(RuntimeError, match="before the event"):
         harms(observed(failing=100), observed(failing=100))
