@@ -49,6 +49,7 @@ class Noticed:
     outcome: str = SERVED
     wait: float = 0  # the longest time without progress, beyond what it had asked for
     detail: str = ""
+    failed_after: float = 0  # seconds since <began>
     port: int = 0
     segments: tuple[int, int] = (0, 0)  # the segment sizes of the client and of its backend
 
@@ -76,7 +77,8 @@ class Client:
                 hung = isinstance(error, TimeoutError)
                 self.noticed.outcome = (CORRUPT if isinstance(error, Corrupt) else
                                         HUNG if hung else CUT)
-                self.noticed.detail = f"{error} after {time.monotonic() - self.noticed.began:.1f} s"
+                self.noticed.failed_after = time.monotonic() - self.noticed.began
+                self.noticed.detail = f"{error} after {self.noticed.failed_after:.1f} s"
         return self
 
     @contextlib.contextmanager
@@ -190,7 +192,7 @@ def paused_reader(client: Client) -> None:
 
 def slow_reader(client: Client) -> None:
     """The server has closed long before this client has read everything."""
-    request = Request(100, 250_000, close=True)
+    request = Request(100, 250_000, close=1)
     client.ask(request)
     client.read_answer(request, request.down / client.plan.seconds)
 

@@ -63,9 +63,11 @@ def arrivals(noticed: list[Noticed]) -> list[Noticed]:
 
 def check_control(theirs: Observed) -> None:
     """A story in which HAProxy does not work before the event would hide our faults."""
-    for noticed in arrivals(theirs.clients + theirs.bystanders):
-        if noticed.outcome != SERVED and noticed.began < EVENT_AFTER_SECONDS / 2:
-            raise RuntimeError(f"HAProxy fails before the event: {noticed.detail}")
+    for noticed in theirs.clients + theirs.bystanders:
+        when = noticed.began + (noticed.failed_after if noticed.traffic != ARRIVAL else 0)
+        if noticed.outcome != SERVED and when < EVENT_AFTER_SECONDS / 2:
+            raise RuntimeError(f"HAProxy fails before the event: {noticed.traffic}: "
+                               f"{noticed.detail}")
 
 
 def is_late(ours: float, theirs: float, slack: float) -> bool:

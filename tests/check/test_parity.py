@@ -22,7 +22,7 @@ def observed(pool="served", wait=0, failing=0, harm="cut", segments=1448, path="
                for n in range(100)]
     bystanders = [Noticed("arrival", n / 5, port=n, segments=(1448, 1448 if n < 50 else segments))
                   for n in range(100)]
-    return Observed([Noticed("pool", 0, pool, wait), *clients], bystanders,
+    return Observed([Noticed("pool", 0, pool, wait, failed_after=5), *clients], bystanders,
                     {("other", n): "nat" if n < 50 else path for n in range(100)})
 
 
@@ -70,6 +70,10 @@ def test_flows_that_outlast_the_wait_for_a_drain_have_hung():
 def test_a_story_that_haproxy_cannot_serve_proves_nothing():
     with pytest.raises(RuntimeError, match="before the event"):
         harms(observed(failing=100), observed(failing=100))
+    at_once = observed("cut")
+    at_once.clients[0].failed_after = 0.1
+    with pytest.raises(RuntimeError, match="before the event: pool"):
+        harms(at_once, at_once)
 
 
 def test_no_entry_accepts_wrong_bytes_or_the_cut_of_an_ordinary_client():
