@@ -21,7 +21,7 @@ PORTS = {"a": 9001, "b": 9002, "other": 9003}
 INTERVALS = {"busy": 0.1, "quiet": 1.5, "bystanders": 0.2}  # seconds between arrivals
 EVENT_AFTER_SECONDS = 2
 # The traffic outlasts what could end it: five seconds of a drain, and 15 or 30 of a lost rule.
-SECONDS = {"rename": 36, "rollback": 36, "upgrade": 36, "restart": 36, "stop": 20}
+SECONDS = {"rename": 36, "rollback": 36, "upgrade": 36, "restart": 36, "bad-file": 36, "stop": 20}
 USUAL_SECONDS = 14
 
 
