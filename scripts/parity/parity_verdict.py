@@ -20,6 +20,8 @@ WORDS = {**VALUES, "who": ("client", "bystander"), "traffic": (ARRIVAL, *TRAFFIC
 # Arrivals fail behind every proxy during these events, and chance decides how many. Ours may fail
 # for so many seconds longer than HAProxy's.
 GRACE_SECONDS = {"crash": 1, "backend-restarts": 1, "backend-vanishes": 1, "rollback": 2, "stop": 2}
+# After a flush of conntrack, ufw drops the answer to the one request that is under way.
+FLUSH_SECONDS = 0.1
 LAST_ARRIVALS = 15  # show how the bystanders are served in the end
 LEAST_ARRIVALS = 3  # fewer may all be those that renew a lease
 
@@ -138,6 +140,13 @@ def compare_conditions(ours: Observed, theirs: Observed) -> Iterator[Difference]
         yield Difference("bystander", ARRIVAL, PATH, f"{then:.0%} took nat, in the end {now:.0%}")
 
 
+def grace_seconds(story: Story, who: str) -> float:
+    if (story.event, story.host) == ("firewall", "ufw"):
+        return FLUSH_SECONDS
+    concerned = who == "client" or story.event in ("crash", "stop")
+    return GRACE_SECONDS.get(story.event, 0) if concerned else 0
+
+
 def compare(story: Story, ours: Observed, theirs: Observed, slack: float) -> list[Difference]:
     check_control(theirs)
     found = list(compare_conditions(ours, theirs))
@@ -146,8 +155,7 @@ def compare(story: Story, ours: Observed, theirs: Observed, slack: float) -> lis
     for who, mine, others, interval in (
             ("client", ours.clients, theirs.clients, INTERVALS.get(story.rule, INTERVALS["busy"])),
             ("bystander", ours.bystanders, theirs.bystanders, INTERVALS["bystanders"])):
-        concerned = who == "client" or story.event in ("crash", "stop")
         found += compare_lasting(who, mine, others, slack)
         found += compare_arrivals(who, arrivals(mine), arrivals(others), interval,
-                                  GRACE_SECONDS.get(story.event, 0) if concerned else 0, slack)
+                                  grace_seconds(story, who), slack)
     return found

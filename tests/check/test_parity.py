@@ -57,6 +57,14 @@ def test_one_new_client_counts_unless_the_event_fails_some_behind_every_proxy():
     assert harms(observed(failing=25, harm="hung"), observed(failing=25), "crash") == ["hung"]
 
 
+@pytest.mark.parametrize("host, failing, found", [("ufw", 1, []), ("ufw", 2, ["hung"]),
+                                                  ("docker", 1, ["hung"])])
+def test_a_flush_of_conntrack_may_strike_one_request_behind_ufw(host, failing, found):
+    differences = compare(STORY._replace(event="firewall", host=host),
+                          observed(failing=failing, harm="hung"), observed(), slack=3)
+    assert [d.harm for d in differences] == found
+
+
 def test_bystanders_keep_segments_and_path():
     assert harms(observed(segments=524), observed()) == ["segments"]
     assert not harms(observed(segments=1398), observed(segments=1398))
