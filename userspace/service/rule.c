@@ -207,9 +207,9 @@ int lb_rule_prepare(struct lb_service *s, struct lb_rule_change *c, const struct
 	c->config = config;
 	c->rule = rule;
 	c->admission.limits = lb_cluster_limits(s->cluster);
-	c->gains_flows = is->udp && (!rule || is->same->retired ||
+	c->gains_flows = is->udp && (!is->same || is->same->retired ||
 				     !lb_difference_is_same(rule->config, config, "listen"));
-	if (rule) {
+	if (is->same) {
 		err = lb_tls_prepare(&c->tls, rule, config);
 		c->renamed = lb_outline_is_renamed(is);
 		c->unchanged =
