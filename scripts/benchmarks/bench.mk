@@ -1,71 +1,55 @@
 # SPDX-License-Identifier: MIT
 #
-# `make bench` writes its report to $(O)/bench/. Needs root and a quiet machine.
+# The benchmarks; docs/benchmarks.md explains them. They write their reports to $(O)/bench/.
 #
 #   make bench BENCH_ROUNDS=1 BENCH_SECONDS=2          a quick look
-#   make bench BENCH_ARGS='--only relay,haproxy30 --workloads keepalive'
-#
-# `make bench-turns` is the first part of `make bench` alone: the close comparisons, with and
-# without a firewall.
-#
-# `make bench-shapes`, `make bench-threads` and `make bench-costs` are its last parts alone: many
-# shapes of deployment, the CPU time of the daemon's threads, and the programs in tests/bench/.
-#
-# `make bench-tls` compares TLS termination with HAProxy in the same way. `make bench-clients`
-# measures what clients notice at fixed rates, during reloads and when backends fail.
-#
-# `make bench-docs` measures a selection of all these, and writes it into docs/benchmarks.md and the
-# README.
+#   make bench BENCH_ARGS='--only relay,auto --workloads keepalive'
 
 BENCH_ROUNDS  ?= 5
 BENCH_SECONDS ?= 5
 BENCH_ARGS    ?=
 BENCH_OPTIONS = --program $(O)/layer4-lb --out $(O)/bench --rounds $(BENCH_ROUNDS) \
 	--seconds $(BENCH_SECONDS) $(BENCH_PART) $(BENCH_ARGS)
+BENCH_LOAD    := $(O)/bench-load
+
+# Optimised in every build. It needs only a C compiler and OpenSSL, as a helper machine has no more.
+$(BENCH_LOAD): $(wildcard tests/bench/load/*.[ch])
+	$(call msg,LINK,$@)
+	$(call clear,$@)
+	$(Q)$(CC) -D_GNU_SOURCE $(WARN) -std=gnu11 -O2 -g -o $@ $(filter %.c,$^) -lssl -lcrypto -lm
+tests: $(BENCH_LOAD)
 
 .PHONY: bench
-bench: ## compare the speed with HAProxy, nginx and no load balancer (BENCH_ROUNDS, BENCH_SECONDS)
+bench: ## compare CPU time and latency with HAProxy and nginx, on this machine (BENCH_ARGS=--help)
 	@scripts/install-deps --bench
-	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/few_ports $(O)/tests/e2e/dns_load
+	+@$(MAKE) --no-print-directory O=$(O) $(PROGRAM) $(BENCH_LOAD)
 	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench.py $(BENCH_OPTIONS)
-	+@$(if $(BENCH_PART)$(BENCH_ARGS),:,for part in shapes threads costs; do \
-		$(MAKE) --no-print-directory O=$(O) bench-$$part || exit; done)
 
-SHAPES_TOOLS = $(addprefix $(O)/tests/e2e/,shape_load tunnel dns_load)
+.PHONY: bench-docs bench-turns bench-tls bench-shapes bench-clients bench-threads
+bench-docs:    BENCH_PART = --publish
+bench-tls:     BENCH_PART = --workloads tls,tls-connections,tls-keepalive,tls-download
+bench-shapes:  BENCH_PART = --workloads sni,sni-connections,proxy,proxy-connections,udp-8000
+bench-clients: BENCH_PART = --workloads web-700,connections,keepalive --only auto,relay
+bench-threads: BENCH_PART = --workloads web-700,connections,udp-8000
+bench-docs: bench ## the same, and write the figures into the README and docs/benchmarks.md
+bench-turns: bench ## the same as bench
+bench-tls: bench ## bench for terminated TLS: web traffic, handshakes, requests and downloads
+bench-shapes: bench ## bench for routing by SNI, incoming PROXY headers and UDP
+bench-clients: bench ## bench for the latency and failures at fixed rates, also on relay
+bench-threads: bench ## bench for the workloads that give the daemon's threads most flows
 
-.PHONY: bench-shapes
-bench-shapes: ## compare with HAProxy in many shapes of deployment (BENCH_ARGS=--help)
-	@scripts/install-deps --bench
-	+@$(MAKE) --no-print-directory O=$(O) all $(SHAPES_TOOLS)
-	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_shapes.py $(BENCH_OPTIONS)
-
-.PHONY: bench-threads
-bench-threads: ## measure the CPU time of the daemon's threads for each flow (BENCH_ARGS=--help)
-	@scripts/install-deps --bench
-	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/mirror_load
-	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_threads.py $(BENCH_OPTIONS)
+# These two run on machines that do other work, so they install nothing.
+.PHONY: bench-balancer bench-helper
+bench-balancer: $(PROGRAM) ## compare with your HAProxy over real network cards (BENCH_ARGS=--help)
+	$(Q)$(PYTHON) -B scripts/benchmarks/bench_balancer.py $(BENCH_OPTIONS)
+bench-helper: $(BENCH_LOAD) ## be the clients or backends of bench-balancer (BENCH_ARGS=--help)
+	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_helper.py $(BENCH_ARGS)
 
 .PHONY: bench-costs
 bench-costs: ## print the nanoseconds that a packet takes in each BPF program, and other costs
 	@scripts/install-deps libcmocka-dev
 	+@$(MAKE) --no-print-directory O=$(O) $(COST_BIN)
 	$(Q)set -e; for program in $(COST_BIN); do $$program; done
-
-.PHONY: bench-turns
-bench-turns: BENCH_PART = --turns
-bench-turns: bench ## the first part of bench alone: close comparisons, behind a firewall too
-
-.PHONY: bench-tls
-bench-tls: ## compare TLS termination with HAProxy (BENCH_ROUNDS, BENCH_SECONDS)
-	@scripts/install-deps --bench
-	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/tls_load
-	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_tls.py $(BENCH_OPTIONS)
-
-.PHONY: bench-clients
-bench-clients: ## measure fixed rates, reloads and failing backends (BENCH_ROUNDS, BENCH_SECONDS)
-	@scripts/install-deps --bench
-	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/paced_load
-	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_clients.py $(BENCH_OPTIONS)
 
 .PHONY: bench-range
 bench-range: ## compare new connections to 50,000 ports with those to one (BENCH_ROUNDS)
@@ -76,7 +60,7 @@ bench-range: ## compare new connections to 50,000 ports with those to one (BENCH
 .PHONY: bench-heir
 bench-heir: ## compare new connections with and without passing and an heir (BENCH_ROUNDS)
 	@scripts/install-deps --bench
-	+@$(MAKE) --no-print-directory O=$(O) all $(SHAPES_TOOLS)
+	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/shape_load $(O)/tests/e2e/dns_load
 	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_heir.py --rounds $(BENCH_ROUNDS) \
 		$(BENCH_ARGS)
 
@@ -87,13 +71,6 @@ bench-kube: ## measure lb-kube with 1,000 Services, and compare with kube-proxy 
 	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/shape_load
 	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_kube.py --rounds $(BENCH_ROUNDS) \
 		--seconds $(BENCH_SECONDS) $(BENCH_ARGS)
-
-.PHONY: bench-docs
-bench-docs: ## measure the figures of docs/benchmarks.md and the README, and write them there
-	@scripts/install-deps --bench
-	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/tls_load $(SHAPES_TOOLS) \
-		$(O)/tests/e2e/mirror_load
-	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_docs.py $(BENCH_OPTIONS)
 
 # The generator is optimised in every build, because a sender has to be fast.
 PACKETS_DIR := tests/bpf/packets

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: MIT
 """
 Measures what `cluster.addresses` and `cluster.heir` cost short connections. Two clusters of two
-nodes run at once, and differ only in these keys. Their first nodes get all clients, in turns as in
-bench_turns. No connection gets old enough for a copy.
+nodes run at once, and differ only in these keys. Their first nodes get all clients, in turns.
+No connection gets old enough for a copy.
 """
 
 import argparse
@@ -14,16 +14,14 @@ import sys
 import tempfile
 from collections import Counter
 
-import bench
 import bench_cpu
+import bench_dns
 import bench_hosts
-import bench_loads
 import bench_net
+import bench_tools
 import bench_turns
-import bench_udp
-from bench_loads import Figures
 from bench_net import BACKEND, CLIENT, LB
-from bench_turns_report import verdict, with_interval
+from bench_turns import Figures, verdict, with_interval
 
 sys.path.insert(0, os.path.join(bench_net.ROOT, "tests", "e2e"))
 
@@ -43,7 +41,7 @@ SYSCTLS = {key.removeprefix("net."): value for key, value in bench_net.SYSCTLS.i
 
 
 class Cluster(bench_net.Net):
-    """A Site of the tests, with the clients and the backend of bench_shapes."""
+    """A Site of the tests, with the clients and the backend of shape_load.c."""
     keys: dict[str, object] = {"backends": [f"{SERVER_ADDR[4]}:{BACKEND_PORT}"]}  # of the rule
 
     def __init__(self, folder: str, case: str, side: str) -> None:
@@ -74,7 +72,7 @@ class Cluster(bench_net.Net):
         self.site.close()
 
     def start_peers(self) -> None:
-        load = bench_loads.tool("tests/e2e/shape_load")
+        load = bench_tools.built("tests/e2e/shape_load")
         backend = self.start(BACKEND, [load, "serve", "2", str(BACKEND_PORT)], "backend")
         self.await_listen(backend, [BACKEND_PORT])
         words = (2, port_of(self.kind), SHARED[4], OPEN, 1, ANSWER_BYTES, os.devnull)
@@ -104,17 +102,16 @@ class Cluster(bench_net.Net):
 
 class UdpCluster(Cluster):
     """DNS questions from new ports."""
-    dns = bench_udp.NewPorts("")
-    dns.addresses = tuple(f"10.83.0.{host}" for host in range(201, 209))
-    keys = {"listen": f"0.0.0.0:{bench_udp.PORT}", "udp": {"answers": 1},
-            "backends": [f"{addr}:{bench_udp.PORT}" for addr in dns.addresses]}
+    addresses = tuple(f"10.83.0.{host}" for host in range(201, 209))
+    keys = {"listen": f"0.0.0.0:{bench_dns.PORT}", "udp": {"answers": 1},
+            "backends": [f"{addr}:{bench_dns.PORT}" for addr in addresses]}
 
     def start_peers(self) -> None:
-        self.node.run("nft", f"add rule inet firewall input udp dport {bench_udp.PORT} accept")
-        self.dns.backend(self, argparse.Namespace())
+        self.node.run("nft", f"add rule inet firewall input udp dport {bench_dns.PORT} accept")
+        bench_dns.serve(self, self.addresses)
 
     def ask(self, seconds: float) -> Figures:
-        return self.dns.ask(self, (SHARED[4],), seconds)
+        return bench_dns.ask(self, SHARED[4], seconds)
 
 
 def measure(case: str, number: int, rates: dict[str, list[float]]) -> Counter[str]:
@@ -139,11 +136,11 @@ def measure(case: str, number: int, rates: dict[str, list[float]]) -> Counter[st
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=5, help="each has two set-ups")
-    parser.add_argument("--cases", type=bench.one_of(CASES), default=list(CASES), metavar="NAME,..",
-                        help="only these: " + ", ".join(CASES))
+    parser.add_argument("--cases", type=bench_tools.one_of(CASES), default=list(CASES),
+                        metavar="NAME,..", help="only these: " + ", ".join(CASES))
     options = parser.parse_args()
     machine.mount_bpffs()
-    if bench_cpu.idle_background(0) is None:
+    if not bench_cpu.is_idle():
         print("The machine is not idle.\n")
     print(f"| case | without the keys | with them | ratio | goal {GOAL} | path |\n" +
           "|---" * 6 + "|")

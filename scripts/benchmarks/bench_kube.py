@@ -21,15 +21,14 @@ import tempfile
 import time
 from collections.abc import Iterator
 
-import bench
 import bench_cpu
 import bench_hosts
-import bench_loads
 import bench_net
+import bench_tools
 import bench_turns
 from bench_kube_cluster import ENDPOINTS, POD_PORT, PORT, Cluster
 from bench_net import BACKEND, CLIENT
-from bench_turns_report import with_interval
+from bench_turns import with_interval
 
 sys.path.insert(0, os.path.join(bench_net.ROOT, "tests", "e2e"))
 
@@ -113,7 +112,7 @@ def take_turns(cluster: Cluster, service: int, rates: dict[str, list[float]]) ->
     for side, address in zip(SIDES, cluster.addresses[service]):
         words = (2, PORT, address, OPEN, 1, ANSWER_BYTES, os.devnull)
         clients[side] = cluster.start(
-            CLIENT, [bench_loads.tool("tests/e2e/shape_load"), "ask", *map(str, words)], side,
+            CLIENT, [bench_tools.built("tests/e2e/shape_load"), "ask", *map(str, words)], side,
             stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         rate(clients[side], WARM)
     for turn in range(TURNS):
@@ -128,7 +127,7 @@ def take_turns(cluster: Cluster, service: int, rates: dict[str, list[float]]) ->
 def compare(cluster: Cluster, mode: str, rounds: int) -> None:
     """Each round takes another Service, because its place in the chain of iptables matters."""
     rates: dict[str, list[float]] = {side: [] for side in SIDES}
-    load = bench_loads.tool("tests/e2e/shape_load")
+    load = bench_tools.built("tests/e2e/shape_load")
     backend = cluster.start(BACKEND, [load, "serve", "2", str(POD_PORT)], "backend")
     cluster.await_listen(backend, [POD_PORT])
     before = cluster.connections_on_nat()
@@ -148,11 +147,11 @@ def main() -> None:
     parser.add_argument("--services", type=int, default=1000)
     parser.add_argument("--rounds", type=int, default=5, help="of each comparison")
     parser.add_argument("--seconds", type=float, default=5, help="`changes` takes 8 times as long")
-    parser.add_argument("--parts", type=bench.one_of(PARTS), default=PARTS, metavar="NAME,..",
+    parser.add_argument("--parts", type=bench_tools.one_of(PARTS), default=PARTS, metavar="NAME,..",
                         help="only these: " + ", ".join(PARTS))
     options = parser.parse_args()
     machine.mount_bpffs()
-    if bench_cpu.idle_background(0) is None:
+    if not bench_cpu.is_idle():
         print("The machine is not idle.\n")
     with tempfile.TemporaryDirectory() as folder, Cluster(folder, options.services) as cluster:
         print(f"{cluster.count:,} Services, {cluster.count * ENDPOINTS:,} endpoints\n", flush=True)

@@ -12,6 +12,7 @@ an interface or a process that it did not make itself.
 import json
 import os
 import re
+import select
 import signal
 import subprocess
 import time
@@ -22,10 +23,6 @@ ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)
 CLIENT, LB, BACKEND = "client", "lb", "backend"
 LB_ADDR, BACKEND_ADDR = "10.77.1.1", "10.77.2.2"
 CLIENT_ADDR, LB_BACKEND_ADDR = "10.77.1.2", "10.77.2.1"  # the source addresses towards these two
-# The workload `few-ports`: addresses of its clients, the local ports of each client, and those of
-# the load balancer towards the backend (first and last).
-CLIENT_ADDRS = tuple(f"10.77.1.{host}" for host in range(11, 19))
-CLIENT_PORTS, LB_PORTS = (20000, 20999), (10000, 10999)
 PREFIX = "l4bench"
 # The congestion control of all connections. It is fixed, because the benchmark does not judge a
 # host's default (such as bbr without fq). It is set on the routes: the sysctl of a namespace
@@ -46,7 +43,7 @@ SYSCTLS = {
     "net.ipv4.tcp_no_metrics_save": "1",
     "net.ipv4.tcp_max_syn_backlog": "16384",
     "net.core.somaxconn": "16384",
-    "net.ipv4.ip_forward": "1",  # `direct` and `nft` are routed through the lb namespace
+    "net.ipv4.ip_forward": "1",  # some benchmarks route through the lb namespace
 }
 
 
@@ -75,15 +72,22 @@ class Program(subprocess.Popen[bytes]):
     label: str
     log_path: str
 
-    def ask(self, *words: float) -> dict[str, float]:
-        """Writes a line to a program with pipes, and returns the JSON object that it answers."""
-        assert self.stdin and self.stdout
-        self.stdin.write(" ".join(map(str, words)).encode() + b"\n")
-        self.stdin.flush()
+    def answer(self, seconds: float = 30) -> dict[str, float]:
+        """Returns the next line of a program with pipes, which is a JSON object."""
+        assert self.stdout
+        if not select.select([self.stdout], [], [], seconds)[0]:
+            raise RuntimeError(f"{self.label} has not answered within {seconds:.0f} s")
         if not (line := self.stdout.readline()):
             raise RuntimeError(f"{self.label} has ended: {tail(self.log_path)}")
         answer: dict[str, float] = json.loads(line)
         return answer
+
+    def ask(self, *words: float, seconds: float = 120) -> dict[str, float]:
+        """Writes a line to a program with pipes, and returns its answer."""
+        assert self.stdin
+        self.stdin.write(" ".join(map(str, words)).encode() + b"\n")
+        self.stdin.flush()
+        return self.answer(seconds)
 
 
 class Net:
@@ -93,7 +97,6 @@ class Net:
         self.tag = tag  # tells sets apart that exist at the same time
         self.run_dir = run_dir  # configuration and log files of this measurement
         self.started: list[Program] = []
-        self.few_ports = False  # whether the load balancer may only use LB_PORTS
         os.makedirs(run_dir, exist_ok=True)
 
     def name(self, role: str) -> str:
@@ -128,18 +131,6 @@ class Net:
         settings = [f"{key}={value}" for key, value in SYSCTLS.items()]
         for role in (CLIENT, LB, BACKEND):
             must(self.inside(role, ["sysctl", "-q", "-w", *settings]))
-
-    def limit_ports(self) -> None:
-        """
-        Gives the client's namespace CLIENT_ADDRS, and limits the local ports of the load balancer
-        to LB_PORTS. Call it before the path starts: some paths need a setting of their own.
-        """
-        for addr in CLIENT_ADDRS:
-            ip("-n", self.name(CLIENT), "addr", "add", f"{addr}/24", "dev", "eth0", "noprefixroute")
-        first, last = LB_PORTS
-        must(self.inside(LB, ["sysctl", "-q", "-w",
-                              f"net.ipv4.ip_local_port_range={first} {last}"]))
-        self.few_ports = True
 
     def inside(self, role: str, argv: list[str]) -> list[str]:
         # `ip netns exec` would mount a new /sys, which hides the bpffs below it.
@@ -202,6 +193,13 @@ class Net:
                 break
             except subprocess.TimeoutExpired:
                 continue
+
+    def remove(self, proc: Program) -> None:
+        """Stops a program for good, and closes its pipes."""
+        self.stop(proc)
+        self.started.remove(proc)
+        for pipe in filter(None, (proc.stdin, proc.stdout)):
+            pipe.close()
 
     def __exit__(self, *exc: object) -> None:
         for proc in reversed(self.started):

@@ -18,20 +18,17 @@ import socket
 import statistics
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 
-import bench
-import bench_docs
 import bench_net
 import bench_packets_card
+import bench_pages
+import bench_tools
 import bench_turns
-import bench_turns_report
-from bench_loads import Figures
 from bench_net import CLIENT, LB, ROOT
 from bench_packets_net import Format, Generator, Veths
 from bench_packets_ways import WAYS, contestant
-from bench_report import Facts
+from bench_turns import Figures
 
 Results = dict[int, list[dict[str, Figures]]]  # [flows][round][way]
 
@@ -120,18 +117,18 @@ def ratios(rounds: list[dict[str, Figures]], way: str, reference: str) -> list[f
 
 def cell(rounds: list[dict[str, Figures]], way: str) -> str:
     times = [one[way]["ns"] for one in rounds]
-    return f"{bench_docs.spread(times, 0)}; {1000 / statistics.median(times):.2f}"
+    return f"{bench_turns.spread(times, 0)}; {1000 / statistics.median(times):.2f}"
 
 
-def table(results: Results, facts: Facts, ways: list[str], remark: str) -> str:
+def table(results: Results, ways: list[str], remark: str) -> str:
     rows = [["ns per packet; million/s per core",
              *(f"{flows:,} flow{'s' * (flows > 1)}" for flows in results)]]
     rows += [[WAYS[way][0], *(cell(rounds, way) for rounds in results.values())] for way in ways]
     rows += [[f"rate of `{way}` to `{reference}`",
-              *(bench_docs.spread(ratios(rounds, way, reference), 2, " x")
+              *(bench_turns.spread(ratios(rounds, way, reference), 2, " x")
                 for rounds in results.values())]
              for way, reference in RATIOS if way in ways and reference in ways]
-    return bench_docs.markdown(rows, bench_docs.Measured({}, facts, [])) + remark + "\n"
+    return f"{bench_pages.markdown(rows)}\n{remark}\n"
 
 
 def goals(results: Results, ways: list[str]) -> str:
@@ -140,8 +137,8 @@ def goals(results: Results, ways: list[str]) -> str:
         if flows in results and {way, "tc-earlier"} <= set(ways):
             values = ratios(results[flows], way, "tc-earlier")
             lines.append(f"- `{way}` with {flows:,} flows, at least {least:.2f} x `tc-earlier`: "
-                         f"{bench_turns_report.with_interval(values)}, "
-                         f"{bench_turns_report.verdict(values, least)}\n")
+                         f"{bench_turns.with_interval(values)}, "
+                         f"{bench_turns.verdict(values, least)}\n")
     return "".join(lines)
 
 
@@ -160,23 +157,22 @@ def conditions(opt: argparse.Namespace) -> str:
     # Only a build that is still in a tree of its own tells its commit.
     tree = os.path.dirname(os.path.dirname(os.path.abspath(opt.earlier or opt.program)))
     if opt.earlier and tree != ROOT and os.path.exists(os.path.join(tree, ".git")):
-        text += f" The earlier build is of commit {bench.commit(tree)}."
+        text += f" The earlier build is of commit {bench_pages.commit(tree)}."
     return text
 
 
 def report(opt: argparse.Namespace, results: Results) -> None:
-    facts: Facts = {"date": time.strftime("%Y-%m-%d", time.gmtime()), "rounds": opt.rounds,
-                    "seconds": 0, "commit": opt.commit, "machine": bench.hardware(), "sysctls": {}}
-    text = table(results, facts, opt.ways, conditions(opt))
+    origin = bench_pages.origin()
+    text = table(results, opt.ways, f"{origin}\n{conditions(opt)}")
     whole = text + "\n" + (strain if opt.card else goals)(results, opt.ways)
     with open(os.path.join(opt.out, "packets.md"), "w", encoding="utf-8") as out:
         out.write("# Packets\n\n" + whole)
     with open(os.path.join(opt.out, "packets.json"), "w", encoding="utf-8") as out:
-        json.dump({"facts": facts, "flows": results}, out, indent=1)
+        json.dump({"origin": origin, "flows": results}, out, indent=1)
         out.write("\n")
     print(whole, end="")
     if opt.publish:
-        bench_docs.publish(bench_docs.PAGE, "packets", text)
+        bench_pages.publish(bench_pages.PAGE, "packets", text)
 
 
 # --- the command line -----------------------------------------------------------------------------
@@ -198,7 +194,7 @@ def endpoint(text: str) -> tuple[str, int]:
 
 def options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description="Measures the CPU time per forwarded packet.")
-    parser.add_argument("--ways", type=bench.one_of(WAYS), metavar="WAY,..",
+    parser.add_argument("--ways", type=bench_tools.one_of(WAYS), metavar="WAY,..",
                         help="only these: " + ", ".join(WAYS))
     parser.add_argument("--flows", type=counts, default=FLOWS, metavar="N,..")
     parser.add_argument("--rounds", type=int, help="default: 36, and 3 on a card")
@@ -222,7 +218,7 @@ def options() -> argparse.Namespace:
                       help="be the sender, for the first who connects; choose a trusted network")
     side.add_argument("--sender", type=endpoint, metavar="ADDRESS:PORT",
                       help="measure, with the sender that listens there")
-    opt = parser.parse_args(namespace=argparse.Namespace(commit=bench.commit()))
+    opt = parser.parse_args()
     chosen = opt.ways or USUAL + ["tc-earlier"] * bool(opt.earlier)
     opt.ways = [way for way in WAYS if way in chosen]
     opt.rounds = (3 if opt.card else 36) if opt.rounds is None else opt.rounds

@@ -17,11 +17,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 import bench_packets_net as net
-from bench_loads import Figures
 from bench_net import LB, must
 from bench_packets_net import Format, Generator, Host
-from bench_peers import METRICS
+from bench_turns import Figures
 
+METRICS = "127.0.0.1:9091"
 WARM_SECONDS = 30
 # The backends acknowledge after so many packets. XDP gives up flows that wait long for that.
 SLICE = 10240

@@ -14,32 +14,38 @@ import statistics
 
 import bench_hosts
 import bench_net
-import bench_peers
 from bench_net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR, Net
-from bench_turns_report import verdict, with_interval
+from bench_turns import verdict, with_interval
 
 FIRST, GOAL = 10000, 0.95
 SLICE = 0.25  # seconds
 SLICE_PORTS = 2000  # a client begins each slice so many local ports further on
+CLIENT_ADDRS = tuple(f"10.77.1.{host}" for host in range(11, 15))
+METRICS = "127.0.0.1:9091"
 # The firewall of the other benchmarks. Masquerading would keep the range off `nat`.
-FIREWALL = re.sub(r".*MASQUERADE\n", "", bench_hosts.RULES).replace("80,443", f"80,{FIRST}:65535")
+FIREWALL = re.sub(r".*MASQUERADE\n", "", bench_hosts.RULES).format(ports=f"{FIRST}:65535")
 ANY_PORT = ("table ip t { chain c { type filter hook prerouting priority 0; "
             "tcp flags syn tproxy to :80; }; }")
 
 
-class Ports(bench_peers.Layer4Lb):
+class Ports:
     """layer4-lb with one rule on <count> ports."""
-    services: dict[str, tuple[int, int]] = {}
 
     def __init__(self, count: int, options: argparse.Namespace) -> None:
-        super().__init__("auto", options)
+        self.options = options
         self.ports = f"{FIRST}-{FIRST + count - 1}" if count > 1 else str(FIRST)
         self.backend = BACKEND_ADDR if count > 1 else f"{BACKEND_ADDR}:{FIRST}"
-        self.prepare()
 
-    def config(self) -> str:
-        return (f'{super().config()}  - {{name: r, listen: "{LB_ADDR}:{self.ports}", '
-                f'backends: ["{self.backend}"]}}\n')
+    def start(self, net: Net) -> None:
+        """Starts the daemon without root, and waits until it is ready."""
+        path = os.path.join(net.run_dir, "lb.yaml")
+        rule = {"name": "r", "listen": f"{LB_ADDR}:{self.ports}", "backends": [self.backend]}
+        with open(path, "w", encoding="ascii") as file:
+            json.dump({"workers": self.options.workers, "access_log": "stdout",
+                       "admin": {"metrics": METRICS}, "rules": [rule]}, file)
+        argv = ["unshare", "--mount", "sh", "-ec", bench_hosts.AS_SERVICE, "sh",
+                self.options.program, path, bench_hosts.granted()]
+        net.await_listen(net.start(LB, argv, "layer4-lb"), [], word="ready")
 
 
 def tool(peer: Ports, name: str) -> str:
@@ -50,7 +56,7 @@ def load(net: Net, peer: Ports, to: str, turn: int) -> float:
     """Returns the connections per second of one slice."""
     first = 1024 + turn * SLICE_PORTS % 60000
     told = json.loads(net.run(CLIENT, [tool(peer, "few_ports"), to, peer.ports, str(SLICE),
-                                       str(first), "65535", *bench_net.CLIENT_ADDRS[:4]], 30))
+                                       str(first), "65535", *CLIENT_ADDRS], 30))
     if told["errors"] or told["unfinished"]:
         raise RuntimeError(f"connections to {peer.ports} have failed: {told}")
     return float(told["count"] / SLICE)
@@ -58,20 +64,23 @@ def load(net: Net, peer: Ports, to: str, turn: int) -> float:
 
 def set_up(stack: contextlib.ExitStack, peer: Ports, host: str) -> Net:
     net = stack.enter_context(Net(os.path.join(peer.options.out, "range", peer.ports), peer.ports))
-    for addr in bench_net.CLIENT_ADDRS:
+    for addr in CLIENT_ADDRS:
         bench_net.ip("-n", net.name(CLIENT), "addr", "add", f"{addr}/32", "dev", "eth0")
     net.run(BACKEND, ["nft", ANY_PORT], 10)
     net.await_listen(net.start(BACKEND, [tool(peer, "any_port"), "80"], "backend"), [80])
     if host == "firewall":
-        net.run(LB, ["sh", "-c", 'echo "$0" | iptables-restore', FIREWALL], 10)
+        bench_hosts.raise_firewall(net, FIREWALL)
     if host != "routed":
-        bench_hosts.start_as_service(net, peer)
+        peer.start(net)
     return net
 
 
-def share_of_nat(net: Net, peer: Ports) -> float:
-    carried = peer.carriers(net)
-    return carried.get("nat", 0) / sum(carried.values())
+def share_of_nat(net: Net) -> float:
+    """Returns the share of the bytes that took the path `nat`."""
+    metrics = net.run(LB, ["curl", "-fsS", f"http://{METRICS}/metrics"], 10)
+    carried = re.findall(r'^l4lb_carrier_bytes_total\{.*carrier="(\w+)".*\} (\S+)', metrics, re.M)
+    return (sum(float(count) for path, count in carried if path == "nat")
+            / sum(float(count) for _, count in carried))
 
 
 def measure(peers: list[Ports], host: str, rates: dict[Ports, list[float]]) -> list[float]:
@@ -82,7 +91,7 @@ def measure(peers: list[Ports], host: str, rates: dict[Ports, list[float]]) -> l
         for turn in range(max(1, round(peers[0].options.seconds / SLICE))):
             for peer in peers[::-1] if turn % 2 else peers:
                 rates[peer].append(load(nets[peer], peer, to, turn))
-        shares = [0 if host == "routed" else share_of_nat(nets[peer], peer) for peer in peers]
+        shares = [0 if host == "routed" else share_of_nat(nets[peer]) for peer in peers]
     return shares
 
 

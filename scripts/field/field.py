@@ -28,7 +28,7 @@ import field_options
 import field_report
 import field_servers
 from bench_net import BACKEND, LB, sweep
-from bench_peers import Unavailable
+from bench_tools import Unavailable
 from bench_turns import order
 from field_clients import interrupted
 from field_net import FAR, NEAR, Network, OwnNetwork

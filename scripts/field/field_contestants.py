@@ -7,7 +7,7 @@ from pathlib import Path
 
 import bench_hosts
 from bench_net import BACKEND, LB, Program
-from bench_peers import need
+from bench_tools import need
 from field_net import MANY, Network
 from field_plan import Service
 from field_servers import HOST_NAME, PORT_WITH_HEADER, PORTS, START_SECONDS

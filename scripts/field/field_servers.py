@@ -8,7 +8,7 @@ from pathlib import Path
 
 from bench_hosts import USER
 from bench_net import BACKEND, LB, ROOT, Program, must, tail
-from bench_peers import Unavailable, need, start_nginx
+from bench_tools import Unavailable, need, start_nginx
 from field_net import Network
 from field_plan import DATA_BYTES, Service
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The clients and the backend of `make bench-shapes`. Both do as little as possible themselves.
+ * The clients and the backend of `make bench-heir` and `make bench-kube`. Both do very little.
  *
  *   shape_load serve THREADS PORT
  *   shape_load ask THREADS PORT ADDR OPEN REQUESTS BYTES FILE
