@@ -20,6 +20,8 @@
 #define BACKLOG     4096 /* the kernel takes net.core.somaxconn if that is less */
 #define ACCEPTS_MAX 64   /* per event-loop iteration: established flows get their share */
 #define RETRY_MS    100
+/* Up to this lb_loop_load(), a worker accepts one client in an iteration. */
+#define LIGHT_LOAD 3u
 
 /* Set by lb_accept_share() before any thread runs. */
 static bool accept_shares;
@@ -179,12 +181,12 @@ static bool accept_has_descriptors(struct lb_acceptor *a)
 	return lb_fd_budget_allows_client(&a->env->limits->fds, sessions);
 }
 
-/* Accepts up to ACCEPTS_MAX clients. Returns true when more may be accepted at once. */
-static bool accept_clients(struct lb_acceptor *a)
+/* Accepts up to <most> clients. Returns true when more may be accepted at once. */
+static bool accept_clients(struct lb_acceptor *a, int most)
 {
 	if (a->env->carrier.grafts)
 		lb_segments_follow(a->rule->pool, a->watch.fd, &a->segments);
-	for (int i = 0; i < ACCEPTS_MAX; i++) {
+	for (int i = 0; i < most; i++) {
 		struct lb_addr client;
 		socklen_t len = sizeof(client);
 		int fd;
@@ -219,9 +221,15 @@ bool lb_accept_admit(struct lb_acceptor *a, int fd, const struct lb_addr *client
 	return true;
 }
 
+/*
+ * An accept(2) that finds no client has made and freed a socket. A worker with little to do rather
+ * lets epoll tell whether there is another one.
+ */
 static void accept_on_connection(struct lb_watch *w, uint32_t events)
 {
-	(void)accept_clients(lb_container_of(w, struct lb_acceptor, watch));
+	struct lb_acceptor *a = lb_container_of(w, struct lb_acceptor, watch);
+
+	(void)accept_clients(a, lb_loop_load(a->env->carrier.loop) <= LIGHT_LOAD ? 1 : ACCEPTS_MAX);
 }
 
 /* A pause lasts until the backlog is empty, so that the log has two lines for it. */
@@ -229,7 +237,7 @@ static void accept_on_retry(struct lb_timer *t)
 {
 	struct lb_acceptor *a = lb_container_of(t, struct lb_acceptor, retry);
 
-	if (accept_clients(a))
+	if (accept_clients(a, ACCEPTS_MAX))
 		lb_timer_start(a->env->carrier.loop, t, 0);
 }
 
@@ -246,7 +254,7 @@ void lb_accept_drain(struct lb_acceptor *a)
 	bool more = a->watch.fd >= 0;
 
 	for (int i = 0; i < BACKLOG / ACCEPTS_MAX && more; i++)
-		more = accept_clients(a);
+		more = accept_clients(a, ACCEPTS_MAX);
 }
 
 void lb_accept_freeze(struct lb_acceptor *a, bool on)
