@@ -18,9 +18,14 @@
 /* Time between two log messages that the local ports towards a backend have run out. */
 #define TELL_NS 60000000000ull
 
+static void connect_socket_ack_quickly(int fd, int on)
+{
+	(void)setsockopt(fd, IPPROTO_TCP, TCP_QUICKACK, &on, sizeof(on));
+}
+
 static int connect_socket_prepare(int fd, void *arg)
 {
-	const struct lb_session *s = arg;
+	struct lb_session *s = arg;
 	const int one = 1;
 
 	/* SO_OOBINLINE: see tcp/sockets/urgent.h. */
@@ -28,6 +33,10 @@ static int connect_socket_prepare(int fd, void *arg)
 	    setsockopt(fd, SOL_SOCKET, SO_OOBINLINE, &one, sizeof(one)))
 		return -errno;
 	lb_keepalive_set(fd, &s->served_by->config->timeouts);
+	/* The client's bytes can carry the handshake's last ACK, unless they skip TCP. */
+	s->owes_ack = s->has_spoken && !s->pair.bypassed;
+	if (s->owes_ack)
+		connect_socket_ack_quickly(fd, false);
 	return 0;
 }
 
@@ -77,6 +86,8 @@ static int connect_socket_graft(struct lb_session *s, struct lb_source *from)
 		fd = lb_source_connect_port(from, port, &to, connect_socket_prepare_graft, s);
 		if (connect_socket_goes_on(fd))
 			lb_ports_skip(ports);
+		if (fd >= 0)
+			s->source_port = port;
 	}
 	if (fd >= 0)
 		s->pair.ports = ports;
@@ -157,6 +168,8 @@ int lb_connect_socket(struct lb_session *s)
 	uint32_t count;
 
 	s->pair.ports = NULL;
+	s->source_port = 0;
+	s->owes_ack = false;
 	/* No source addresses were set for this backend: the kernel picks address and port. */
 	if (!sources)
 		return lb_source_connect_port(&any, 0, &to, connect_socket_prepare, s);
@@ -176,6 +189,16 @@ int lb_connect_socket(struct lb_session *s)
 	if (fd == -EADDRNOTAVAIL && connect_socket_count_no_port(s, from[0]))
 		connect_socket_tell(s, from[0]);
 	return fd;
+}
+
+/* Linux would go on delaying ACKs, and a backend with Nagle's algorithm would wait for them. */
+void lb_connect_socket_settle(struct lb_session *s)
+{
+	int fd = s->pair.leg[LB_LEG_BACKEND].watch.fd;
+
+	s->owes_ack = false;
+	if (fd >= 0)
+		connect_socket_ack_quickly(fd, true);
 }
 
 struct lb_ports *lb_connect_socket_ports(struct lb_session *s)

@@ -15,6 +15,11 @@
  * with the local port that it has, else NULL.
  */
 int lb_connect_socket(struct lb_session *s);
+/*
+ * With s->owes_ack, call this as soon as the stages have had their chance to write to the connected
+ * backend. It sends the last ACK of the handshake, unless payload has carried it.
+ */
+void lb_connect_socket_settle(struct lb_session *s);
 
 /*
  * Returns the port allocator that the local port of a connected session belongs to; the backend

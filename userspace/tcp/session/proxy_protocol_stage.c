@@ -82,9 +82,11 @@ static enum lb_step proxy_look(struct lb_session *s, bool ended)
 	}
 	/*
 	 * epoll is edge-triggered here: the event for the header was also the event for the bytes
-	 * after it.
+	 * after it. A peek would have stopped in front of an urgent one.
 	 */
-	leg->readable = leg->ask_urgent = true;
+	s->has_spoken = n > len;
+	leg->readable = true;
+	leg->ask_urgent = !s->has_spoken;
 	return LB_STEP_NEXT;
 }
 

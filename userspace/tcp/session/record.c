@@ -77,7 +77,7 @@ void lb_session_note_source_port(struct lb_session *s)
 	struct lb_addr own = {.sa.sa_family = AF_UNSPEC};
 	socklen_t len = sizeof(own);
 
-	if (s->env->account.log_line && s->connected_ns &&
+	if (s->env->account.log_line && s->connected_ns && !s->source_port &&
 	    !getsockname(s->pair.leg[LB_LEG_BACKEND].watch.fd, &own.sa, &len))
 		s->source_port = lb_addr_port(&own);
 }
@@ -92,7 +92,7 @@ void lb_session_record_end(struct lb_session *s, enum lb_reason reason)
 		.client = &s->client,
 		.listener = &s->local,
 		.peer = s->backend ? &peer : NULL,
-		.source_port = s->source_port,
+		.source_port = s->connected_ns ? s->source_port : 0,
 		.port_closed = s->port_closed,
 		.carrier = s->carrying ? lb_carrier_of(p) : LB_CARRIER_NONE,
 		.why = lb_session_why(s),

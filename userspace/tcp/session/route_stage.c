@@ -84,8 +84,12 @@ static void route_stop_waiting(struct lb_session *s)
 	int fd = s->pair.leg[LB_LEG_CLIENT].watch.fd;
 
 	lb_timer_stop(s->env->carrier.loop, &s->timer);
-	/* epoll is edge-triggered: the event for the first bytes was also that for those behind. */
-	s->pair.leg[LB_LEG_CLIENT].readable = s->pair.leg[LB_LEG_CLIENT].ask_urgent = true;
+	/*
+	 * epoll is edge-triggered: the event for the first bytes was also that for those behind. If
+	 * a byte that was peeked at is urgent, an event says so before the backend has answered.
+	 */
+	s->pair.leg[LB_LEG_CLIENT].readable = true;
+	s->pair.leg[LB_LEG_CLIENT].ask_urgent |= !s->has_spoken;
 	if (!s->hello_awaited)
 		return;
 	s->hello_awaited = 0;
@@ -165,6 +169,7 @@ static bool route_peek(struct lb_session *s, struct look *l, bool ended)
 	memcpy(l->first, data, l->pre.len);
 	l->err = lb_client_hello_read(data, len, &l->hello, &l->need);
 	s->hello_looked += (uint32_t)len;
+	s->has_spoken |= len > 0;
 	if (l->err == -EAGAIN && !l->pre.ended && s->hello_looked > LOOKED_MAX)
 		l->err = -EMSGSIZE;
 	l->pre.hello = l->err ? NULL : &l->hello;

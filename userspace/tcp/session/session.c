@@ -69,6 +69,7 @@
 #include "rule/paths.h"
 #include "tcp/session/admit.h"
 #include "tcp/session/connect.h"
+#include "tcp/session/connect_socket.h"
 #include "tcp/session/copy.h"
 #include "tcp/session/passive.h"
 #include "tcp/session/proxy_protocol_stage.h"
@@ -151,6 +152,8 @@ static void session_on_leg_event(struct lb_watch *w, uint32_t events)
 		session_step(s, stages[s->stage].event(s, leg->index, events));
 	else if (lb_session_client_waits(s, events) == LB_STEP_CLOSE)
 		lb_session_close(s, s->reason, false);
+	if (s->owes_ack && s->connected_ns)
+		lb_connect_socket_settle(s);
 }
 
 static void session_on_timer(struct lb_timer *t)

@@ -60,7 +60,7 @@ struct lb_session {
 	struct lb_ports *ports;     /* holds pair.ports if the backend has no port */
 	struct lb_addr destination; /* the PROXY header's destination; no family: our listener */
 	uint16_t port;              /* for a backend without a port: see target.h */
-	uint16_t source_port;       /* our port towards the backend, once the session is closed */
+	uint16_t source_port;       /* our port towards the backend; 0: not known yet */
 	bool port_closed;  /* a try has failed at a port of a range: no other backend follows */
 	bool port_silent;  /* and its host may be dead, which a health check would soon tell */
 	bool client_named; /* <client> is from a PROXY header */
@@ -106,6 +106,8 @@ struct lb_session {
 	bool passed_over;      /* it has given back a backend, and not tried or waited since */
 	bool awaits_terms;     /* it is <held> until a reload has exchanged the router */
 	bool name_refused;     /* the last handshake with a backend failed for the client's name */
+	bool has_spoken;       /* payload of the client was seen to wait in its socket */
+	bool owes_ack;         /* the backend's socket delays the last ACK of its handshake */
 	bool rechecked;
 	bool stalled; /* already counted against its backend as stalled */
 	bool rested;  /* see struct lb_flow_ref */
