@@ -12,6 +12,7 @@
 #include <sys/socket.h>
 
 #include "backend/source/ports.h"
+#include "tcp/sockets/graft/worth.h"
 #include "tcp/sockets/segments.h"
 #include "tcp/table/repair.h"
 #include "tcp/table/route.h"
@@ -77,6 +78,17 @@ static enum lb_why eligible_find_routes(const struct lb_pair *p, struct lb_graft
 	return LB_WHY_NONE;
 }
 
+static enum lb_why eligible_by_handshakes(const struct lb_pair *p, const struct lb_graft_routes *w)
+{
+	enum lb_why why = eligible_by_options(w->info);
+
+	if (why == LB_WHY_NONE && !p->returned &&
+	    !lb_segments_fit(&p->segments, &w->info[LB_LEG_CLIENT], &w->info[LB_LEG_BACKEND],
+			     w->tuple[LB_LEG_BACKEND].ipv6))
+		return LB_WHY_MSS;
+	return why;
+}
+
 enum lb_why lb_graft_eligible(const struct lb_pair *p, struct lb_graft_routes *ret)
 {
 	enum lb_why why;
@@ -85,18 +97,17 @@ enum lb_why lb_graft_eligible(const struct lb_pair *p, struct lb_graft_routes *r
 		if (lb_graft_socket_info(p->leg[i].watch.fd, &ret->info[i]) ||
 		    !lb_tuple_of_socket(p->leg[i].watch.fd, &ret->tuple[i]))
 			return LB_WHY_NOT_ESTABLISHED;
-	ret->tuple[LB_LEG_BACKEND].transparent =
-		lb_graft_socket_is_transparent(p->leg[LB_LEG_BACKEND].watch.fd);
 	if (!p->ports || (!p->returned &&
 			  !lb_ports_may_graft(p->ports, ntohs(ret->tuple[LB_LEG_BACKEND].dport))))
 		return LB_WHY_PORT;
+	/* Most clients on the internet end here, before the costly questions about the host. */
+	if (lb_graft_is_too_far(p, ret->info))
+		return eligible_by_handshakes(p, ret) ?: LB_WHY_DISTANCE;
+	ret->tuple[LB_LEG_BACKEND].transparent =
+		lb_graft_socket_is_transparent(p->leg[LB_LEG_BACKEND].watch.fd);
 	if (lb_graft_sysctls_are_set(&p->env->grafts->sysctls, p->backend_probes_mtu))
 		return LB_WHY_TCP_SETTINGS;
-	why = eligible_by_options(ret->info);
-	if (why == LB_WHY_NONE && !p->returned &&
-	    !lb_segments_fit(&p->segments, &ret->info[LB_LEG_CLIENT], &ret->info[LB_LEG_BACKEND],
-			     ret->tuple[LB_LEG_BACKEND].ipv6))
-		why = LB_WHY_MSS;
+	why = eligible_by_handshakes(p, ret);
 	/*
 	 * TCPI_OPT_ECN is set for classic ECN too, whose two flags mean something else than
 	 * AccECN's. Even two connections with AccECN cannot be joined, because each has its own

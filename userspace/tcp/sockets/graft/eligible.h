@@ -16,7 +16,7 @@ struct lb_graft_routes {
 	uint16_t mtu[2];     /* lb_graft_leg.mtu */
 };
 
-/* Returns LB_WHY_NONE with *ret filled in, or the reason why the pair cannot be grafted. */
+/* Returns LB_WHY_NONE with *ret filled in, or the reason why the pair is not to be grafted. */
 enum lb_why lb_graft_eligible(const struct lb_pair *p, struct lb_graft_routes *ret);
 
 /*

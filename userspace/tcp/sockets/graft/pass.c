@@ -140,9 +140,8 @@ static enum lb_why watch_start(struct lb_pair *p)
 	struct lb_graft *g;
 	int err;
 
-	if (why != LB_WHY_NONE)
-		return why;
-	why = lb_graft_is_too_far(p, routes.info) ? LB_WHY_DISTANCE : lb_graft_expected_failure(p);
+	if (why == LB_WHY_NONE)
+		why = lb_graft_expected_failure(p);
 	if (why != LB_WHY_NONE)
 		return why;
 	if (watch_needs_firewall(lb_graft_table_host(grafts->table), &routes))
