@@ -20,15 +20,16 @@
  * With `auto` the last reads of a flow decide about its carrier. Sockmap saves a small message the
  * wakeup of a worker. A worker that serves several flows in each iteration needs none, and is
  * faster than the kernel's work queue. Bulk is cheaper in relay too, by splice(2). A pair returns
- * from sockmap to relay only when another daemon takes it over, so a flow is watched first.
+ * from sockmap to relay only when another daemon takes it over, so a flow is watched first. The
+ * move and its end cost some 40 system calls, which a flow with few messages never repays.
  */
-#define DECIDE_READS     64u                  /* reads after which the decision is made */
-#define DECIDE_READS_MIN 8u                   /* reads that suffice after DECIDE_AGE_NS */
-#define DECIDE_AGE_NS    1000000000ull        /* 1 s; the promotion costs two dozen system calls */
-#define LOAD_MOST        3u                   /* average lb_loop_load() up to which sockmap pays */
-#define TURN_BYTES       (2u * 1024u * 1024u) /* moved by all flows in one event-loop iteration */
-#define SHARE_MIN        (64u * 1024u)        /* bytes one flow may always move per iteration */
-#define MESSAGE_BYTES    (16u * 1024u)        /* a flow with a larger average read counts as bulk */
+#define DECIDE_READS  64u                  /* reads after which the decision is made */
+#define LOAD_MOST     3u                   /* average lb_loop_load() up to which sockmap pays */
+#define TURN_BYTES    (2u * 1024u * 1024u) /* moved by all flows in one event-loop iteration */
+#define SHARE_MIN     (64u * 1024u)        /* bytes one flow may always move per iteration */
+#define MESSAGE_BYTES (16u * 1024u)        /* a flow with a larger average read counts as bulk */
+/* Silent flows become due for a graft at multiples of this, so a worker wakes once for many. */
+#define GRID_MS 16u
 
 enum lb_reason lb_carrier_reset_reason(unsigned int leg)
 {
@@ -150,6 +151,16 @@ static void carrier_keep_budget(struct lb_pair *p)
 		lb_carrier_keep_off(p, LB_CARRIER_SOCKMAP, LB_WHY_LIMITED);
 }
 
+/* A flow that falls silent before grafts.after_ms makes no event. The timer lets it be grafted. */
+static void carrier_await_graft(struct lb_pair *p)
+{
+	uint64_t ms = p->env->grafts->config.after_ms + 1;
+
+	if (ms > GRID_MS)
+		ms += -(lb_loop_now_ms(p->env->loop) + ms) % GRID_MS;
+	lb_timer_start(p->env->loop, &p->poll, ms);
+}
+
 void lb_carrier_resume(struct lb_pair *p)
 {
 	if (p->dir[0].budget)
@@ -157,12 +168,8 @@ void lb_carrier_resume(struct lb_pair *p)
 	if (p->dir[0].budget || p->leg[0].throttled || p->leg[1].throttled)
 		lb_throttle_windows(p);
 	p->leg[0].writable = p->leg[1].writable = true;
-	/*
-	 * A flow that falls silent before grafts.after_ms makes no event. The timer lets it be
-	 * grafted.
-	 */
 	if (p->graft.state == LB_PAIR_GRAFT_OPEN)
-		lb_timer_start(p->env->loop, &p->poll, p->env->grafts->config.after_ms + 1);
+		carrier_await_graft(p);
 	p->carrier->event(p, 0, 0);
 }
 
@@ -217,10 +224,7 @@ static bool carrier_is_worth_sockmap(struct lb_pair *p)
 
 	if (p->acceleration == LB_ACCELERATION_SOCKMAP)
 		return true;
-	if (p->relay.reads < DECIDE_READS_MIN)
-		return false;
-	if (p->relay.reads < DECIDE_READS &&
-	    lb_loop_now_ns(p->env->loop) - p->start_ns < DECIDE_AGE_NS)
+	if (p->relay.reads < DECIDE_READS)
 		return false;
 	average = (moved - p->relay.decided_bytes) / p->relay.reads;
 	p->relay.decided_bytes = moved;

@@ -230,9 +230,19 @@ static void a_busy_worker_keeps_its_flow_off_sockmap_for_good(void **state)
 	for (size_t i = 0; i < count; i++)
 		lb_loop_again_cancel(fx.env.loop, &others[i]);
 	fx.pair.sockmap.off = false;
-	fx.pair.start_ns = 0;
 	assert_false(lb_carrier_promote(&fx.pair));
 	assert_true(fx.pair.sockmap.off);
+}
+
+static void age_alone_does_not_send_a_flow_to_sockmap(void **state)
+{
+	for (int i = 0; i < 20; i++)
+		stream(100);
+	fx.pair.sockmap.off = false;
+	fx.pair.start_ns = 0;
+	assert_false(lb_carrier_promote(&fx.pair));
+	assert_false(fx.pair.sockmap.off);
+	assert_int_equal(fx.pair.relay.reads, 20);
 }
 
 static void alone_it_may_move_much_in_a_turn(void **state)
@@ -523,6 +533,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		TEST(sizes_around_every_buffer_cross_unharmed),
 		TEST(a_busy_worker_keeps_its_flow_off_sockmap_for_good),
+		TEST(age_alone_does_not_send_a_flow_to_sockmap),
 		TEST(alone_it_may_move_much_in_a_turn),
 		TEST(beside_many_it_moves_less_in_a_turn),
 		TEST(the_time_of_the_backends_first_byte_is_kept),
