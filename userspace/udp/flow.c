@@ -19,6 +19,8 @@
 #define VISIT_MS 1000u
 /* Regular visits fall on multiples of this, so that a worker wakes up once for many flows. */
 #define GRID_MS 20u
+/* So do the ends of rests from this length on. */
+#define GRID_REST_MS 1000u
 /* A rest goes on in such steps while another shard may have an answer for it. */
 #define CATCH_UP_MS 5u
 #define NS_PER_MS   1000000ull
@@ -186,9 +188,12 @@ void lb_udp_account(struct lb_udp_entry *e)
 static void flow_rest(struct lb_udp_entry *e, uint64_t rest_ms)
 {
 	struct lb_udp_flow *f = lb_udp_flow_of(e);
+	uint64_t now_ns = lb_loop_now_ns(e->udp->loop);
 
+	if (rest_ms >= GRID_REST_MS)
+		rest_ms += GRID_MS - 1 - (now_ns / NS_PER_MS + rest_ms - 1) % GRID_MS;
 	lb_udp_copy_end(e);
-	f->rest_until_ns = lb_loop_now_ns(e->udp->loop) + rest_ms * NS_PER_MS;
+	f->rest_until_ns = now_ns + rest_ms * NS_PER_MS;
 	lb_udp_set_stage(f, LB_UDP_RESTING);
 	lb_udp_table_unlink(&e->udp->opts.table, LB_LEG_CLIENT, lb_udp_number(e));
 	lb_udp_table_note(&e->udp->opts.table, lb_udp_number(e));

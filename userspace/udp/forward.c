@@ -91,6 +91,8 @@ static bool forward_ask(struct lb_udp_entry *e, const struct lb_udp_message *m, 
 		return true;
 	if (forward_note(e, LB_LEG_CLIENT, m, again) == LB_UDP_MISSED)
 		return false;
+	if (!lb_udp_awaits_only_answer(f))
+		lb_udp_port_prepare(e->port);
 	out.socket = e->port->socket;
 	out.parcels = &e->port->parcels;
 	out.message.peer = lb_udp_target(e);
@@ -551,6 +553,7 @@ void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events)
 	struct lb_udp *u = arg;
 	uint32_t count;
 
+	lb_udp_port_prepare(port);
 	if (events & EPOLLERR)
 		lb_udp_read_errors(u, port);
 	__atomic_store_n(&port->is_being_read, true, __ATOMIC_SEQ_CST);

@@ -21,6 +21,8 @@
 #ifndef LB_UDP_INTERNAL_H
 #define LB_UDP_INTERNAL_H
 
+#include <lb/flow.h>
+
 #include "backend/balance/select.h"
 #include "backend/balance/tried.h"
 #include "backend/failed_tries.h"
@@ -260,6 +262,13 @@ static inline uint32_t lb_udp_number(const struct lb_udp_entry *e)
 static inline struct lb_udp_flow *lb_udp_flow_of(const struct lb_udp_entry *e)
 {
 	return &e->udp->opts.table.flows[lb_udp_number(e)];
+}
+
+/* Whether <f> has had one question, and will end with one answer. */
+static inline bool lb_udp_awaits_only_answer(const struct lb_udp_flow *f)
+{
+	return f->answers == 1 &&
+	       __atomic_load_n(&f->side[LB_LEG_CLIENT].datagrams, __ATOMIC_RELAXED) == 1;
 }
 
 static inline struct lb_udp_flow_socket *lb_udp_flow_socket_of(const struct lb_udp_entry *e)

@@ -122,13 +122,22 @@ static int ports_bind(struct lb_udp_socket s, uint16_t number)
 	if (s.family == AF_INET6 && (ports_set(s.fd, SOL_IPV6, IPV6_V6ONLY, 0) ||
 				     ports_set(s.fd, SOL_IPV6, IPV6_RECVERR, 1)))
 		return -errno;
-	if (ports_set(s.fd, SOL_IP, IP_RECVERR, 1) || lb_udp_socket_prepare(s) ||
-	    bind(s.fd, &any.sa, lb_addr_len(&any)))
+	if (ports_set(s.fd, SOL_IP, IP_RECVERR, 1) || bind(s.fd, &any.sa, lb_addr_len(&any)))
 		return -errno;
 	return 0;
 }
 
-static int ports_add(struct lb_udp_ports *p, struct lb_udp_port_fd socket)
+/* The options that decide what is reported count when a datagram is read, not when it arrives. */
+void lb_udp_port_prepare(struct lb_udp_port *port)
+{
+	if (__atomic_load_n(&port->is_prepared, __ATOMIC_ACQUIRE))
+		return;
+	lb_udp_socket_mark(port->socket);
+	__atomic_store_n(&port->is_prepared, !lb_udp_socket_prepare(port->socket),
+			 __ATOMIC_RELEASE);
+}
+
+static int ports_add(struct lb_udp_ports *p, struct lb_udp_port_fd socket, bool is_prepared)
 {
 	struct lb_udp_port *port = &p->pool->by_number[socket.number];
 	int err = lb_watch_add(p->loop, &port->watch, socket.fd, EPOLLIN, ports_on_event);
@@ -139,9 +148,12 @@ static int ports_add(struct lb_udp_ports *p, struct lb_udp_port_fd socket)
 	}
 	lb_list_append(&p->sockets, &port->node);
 	port->transparent = port->binds_freely = false;
+	port->is_prepared = is_prepared;
 	port->number = socket.number;
 	port->socket = (struct lb_udp_socket){socket.fd, p->pool->family};
-	lb_udp_socket_mark(port->socket);
+	/* A handover prepares the others in one go, so there must not be too many. */
+	if (p->pool->open_count >= OPEN_ENOUGH)
+		lb_udp_port_prepare(port);
 	__atomic_store_n(&port->ports, p, __ATOMIC_RELEASE);
 	port->open_at = (uint16_t)p->pool->open_count;
 	p->pool->open[p->pool->open_count++] = socket.number;
@@ -156,7 +168,8 @@ int lb_udp_ports_add(struct lb_udp_ports *p, struct lb_udp_port_fd socket)
 {
 	LB_UDP_LOCKED(&p->pool->lock);
 
-	return ports_add(p, socket);
+	lb_udp_socket_mark((struct lb_udp_socket){socket.fd, p->pool->family});
+	return ports_add(p, socket, true);
 }
 
 static bool ports_is_foreign(const struct lb_udp_ports *p, uint16_t number)
@@ -192,7 +205,7 @@ static int ports_open(struct lb_udp_ports *p, uint16_t number)
 	if (p->pool->offered)
 		lb_listening_offer(fd, true);
 	made.fd = LB_TAKE_FD(fd);
-	return ports_add(p, made);
+	return ports_add(p, made, false);
 }
 
 /* Closes the socket of <port>, which <p> reads. */
@@ -214,7 +227,9 @@ static void ports_close(struct lb_udp_ports *p, struct lb_udp_port *port)
 
 static struct lb_udp_port *ports_enter(struct lb_udp_port *port, struct lb_udp_port_history *h)
 {
-	if (!port->flows++)
+	if (port->flows++)
+		lb_udp_port_prepare(port);
+	else
 		__atomic_fetch_sub(&port->ports->pool->opts.fds->idle, 1, __ATOMIC_RELAXED);
 	lb_udp_port_history_take(h, port->number);
 	return port;
@@ -412,8 +427,9 @@ uint32_t lb_udp_ports_list(struct lb_udp_ports *p, uint32_t skip, struct lb_udp_
 
 	p->pool->held = true;
 	for (uint32_t at = skip; at < p->pool->open_count; at++) {
-		const struct lb_udp_port *port = &p->pool->by_number[p->pool->open[at]];
+		struct lb_udp_port *port = &p->pool->by_number[p->pool->open[at]];
 
+		lb_udp_port_prepare(port);
 		ret[count++] = (struct lb_udp_port_fd){port->socket.fd, port->number};
 	}
 	return count;
@@ -430,6 +446,7 @@ struct lb_udp_port *lb_udp_ports_adopt(struct lb_udp_ports *p, struct lb_udp_key
 	    (ports_is_foreign(p, number) || !lb_fd_budget_allows_port(p->pool->opts.fds, true) ||
 	     ports_open(p, number)))
 		return NULL;
+	lb_udp_port_prepare(port);
 	return ports_enter(port, lb_udp_port_history_of(p->pool->histories, key, from_client));
 }
 

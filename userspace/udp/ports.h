@@ -36,6 +36,7 @@ struct lb_udp_port {
 	uint16_t open_at;    /* its index among the ports that have a socket */
 	uint16_t number;
 	bool is_being_read; /* atomic: datagrams may be on their way from the socket to a shard */
+	bool is_prepared;   /* atomic: see lb_udp_port_prepare() */
 	bool behind;        /* the last batch may have left datagrams in the socket */
 	bool yielded; /* to a listener, which may get its answers; no further flow gets the port */
 	bool transparent;  /* its socket may send from the addresses of clients */
@@ -91,6 +92,12 @@ struct lb_udp_port *lb_udp_ports_find(struct lb_udp_ports *p, uint16_t number);
  */
 void lb_udp_ports_release(struct lb_udp_port **pp, const struct lb_udp_key *key, bool from_client);
 
+/*
+ * A new socket is only fit to send one question, and to hold one answer. Often the kernel forwards
+ * that, and the socket is closed unread. Call this before any other use. Any thread.
+ */
+void lb_udp_port_prepare(struct lb_udp_port *port);
+
 /* Whether a new flow could get <port>. */
 bool lb_udp_port_may_be_drawn(const struct lb_udp_port *port);
 /* Like lb_udp_ports_draw(), but it tries only <port>. */
@@ -113,8 +120,8 @@ void lb_udp_ports_offer(struct lb_udp_ports *p, bool on);
 /* While the ports are paused, no socket is read or closed. No other shard may run. */
 void lb_udp_ports_pause(struct lb_udp_ports *p, bool on);
 /*
- * Writes the sockets to <ret>, without the first <skip>, and returns their number. They stay ours.
- * Until lb_udp_ports_pause(false), none is closed, and new ones come last.
+ * Writes the sockets to <ret>, without the first <skip>, and returns their number. They stay ours,
+ * and are prepared. Until lb_udp_ports_pause(false), none is closed, and new ones come last.
  */
 uint32_t lb_udp_ports_list(struct lb_udp_ports *p, uint32_t skip, struct lb_udp_port_fd *ret);
 /* Closes all sockets that <p> reads, with flows or not. */

@@ -205,6 +205,7 @@ static struct range_outlet *range_take(struct lb_udp *u, const struct lb_addr *o
 	if (own->sa.sa_family == AF_INET6 && !port->binds_freely)
 		port->binds_freely =
 			!setsockopt(port->socket.fd, SOL_IP, IP_FREEBIND, &(int){1}, sizeof(int));
+	lb_udp_port_prepare(port);
 	port->range_until_ms = lb_loop_now_ms(u->loop) + OUTLET_IDLE_MS;
 	p->socket = port->socket;
 	p->parcels = &port->parcels;

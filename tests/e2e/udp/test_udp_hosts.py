@@ -7,6 +7,7 @@ import contextlib
 import signal
 import socket
 import time
+from pathlib import Path
 
 import pytest
 
@@ -397,6 +398,26 @@ def test_datagrams_leave_with_the_hop_limit_of_this_host(udp, family):
     assert client.has_mail(WAIT * PATIENCE)
     (_, _, limit), = client.socket.recvmsg(100, 100)[1]
     assert limit == (77).to_bytes(4, "little")
+
+
+@KERNEL_ONLY
+def test_sysctls_are_followed_for_flows_and_wake_nobody_without(udp):
+    def wakeups():
+        task, = (t for t in Path(f"/proc/{d.process.pid}/task").iterdir()
+                 if (t / "comm").read_text() == "udp-routes\n")
+        return (task / "schedstat").read_text().split()[2]
+
+    def rests():
+        before = wakeups()
+        time.sleep(1.1)
+        return wakeups() == before
+    udp.serve()
+    d = udp.start(udp.rule())
+    wait_until(rests, 10, "the thread sleeps for over a second")
+    client = udp.client()
+    udp.check_path(client)
+    udp.enter(sysctls(udp.net, [(LB, "net.ipv4.ip_no_pmtu_disc", 1)]))
+    wait_path(udp, client, RELAY)
 
 
 # --- the change to the kernel ---------------------------------------------------------------------

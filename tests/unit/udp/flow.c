@@ -135,6 +135,19 @@ static void an_entry_is_taken_again_only_after_its_rest(void **state)
 	assert_ptr_equal(open_flow(0), first);
 }
 
+static void long_rests_end_together_and_never_early(void **state)
+{
+	struct lb_udp_entry *e = open_flow(0);
+	uint64_t before_ns = lb_loop_now_ns(account.loop), until_ns;
+
+	config.udp.rest_ms = 1000;
+	lb_udp_end(e, LB_REASON_KILLED, 0);
+	until_ns = lb_udp_flow_of(e)->rest_until_ns;
+	assert_in_range(until_ns, before_ns + 1000000000,
+			lb_loop_now_ns(account.loop) + 1020000000);
+	assert_int_equal(until_ns / 1000000 % 20, 0);
+}
+
 static void a_datagram_that_is_counted_in_a_free_entry_is_not_inherited(void **state)
 {
 	struct lb_udp_entry *e = open_flow(0);
@@ -213,6 +226,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		TEST(a_datagram_of_either_leg_keeps_a_flow),
 		TEST(an_entry_is_taken_again_only_after_its_rest),
+		TEST(long_rests_end_together_and_never_early),
 		TEST(a_datagram_that_is_counted_in_a_free_entry_is_not_inherited),
 		TEST(the_flows_of_an_ejected_backend_end_in_the_next_iterations),
 		TEST(ejected_backends_keep_their_flows_while_there_is_no_other),

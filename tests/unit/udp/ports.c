@@ -237,6 +237,36 @@ static void only_sockets_without_flows_are_closed(void **state)
 	assert_int_equal(listed[0].number, all[1]->number);
 }
 
+static bool reports_tos(const struct lb_udp_port *port)
+{
+	socklen_t len = sizeof(int);
+	int on = 0;
+
+	assert_int_equal(getsockopt(port->socket.fd, SOL_IP, IP_RECVTOS, &on, &len), 0);
+	return on;
+}
+
+static void a_socket_is_prepared_when_it_is_shared_adopted_or_listed(void **state)
+{
+	uint16_t number = free_port();
+	struct lb_udp_port_fd listed[1];
+	struct lb_udp_port *port;
+
+	make(number, number);
+	port = draw(53);
+	assert_false(reports_tos(port));
+	assert_ptr_equal(draw(54), port);
+	assert_true(reports_tos(port));
+	assert_true(reports_tos(adopt(free_port())));
+	lb_udp_ports_free(&ports);
+	fds = (struct lb_fd_budget){.max = 400};
+	make(number, number);
+	port = draw(55);
+	assert_false(reports_tos(port));
+	assert_int_equal(lb_udp_ports_list(ports, 0, listed), 1);
+	assert_true(reports_tos(port));
+}
+
 static void listed_sockets_stay_open_and_new_ones_come_last(void **state)
 {
 	struct lb_udp_port_fd listed[2];
@@ -524,6 +554,7 @@ int main(void)
 		TEST(sockets_leave_a_quarter_of_the_descriptors_to_tcp),
 		TEST(an_adopted_port_outside_of_the_range_gets_no_new_flow),
 		TEST(only_sockets_without_flows_are_closed),
+		TEST(a_socket_is_prepared_when_it_is_shared_adopted_or_listed),
 		TEST(listed_sockets_stay_open_and_new_ones_come_last),
 		TEST(a_datagram_waits_in_its_socket_during_a_pause),
 		TEST(a_second_socket_for_a_port_is_closed),

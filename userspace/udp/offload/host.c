@@ -14,42 +14,83 @@
 #include "host/sysctl.h"
 #include "kernel/udp/program.h"
 #include "loop/thread.h"
+#include "udp/lock.h"
 
 /* After it has read the routes, the thread collects further changes for this time. */
 #define SETTLE_MS 50u
-/* The kernel does not report changes of sysctls. */
-#define SYSCTLS_MS        1000u
-#define HOP_LIMIT_DEFAULT 64
+/* After a failure, it reads them again after this time. */
+#define RETRY_MS 1000u
+/* So long the values of the sysctls count as fresh. */
+#define SYSCTLS_MS 500u
+
+enum { TTL, HOP_LIMIT, FORWARD_V4, FORWARD_V6, NO_PMTU_DISC, SYSCTLS };
+
+static const struct {
+	const char *name;
+	int otherwise;
+} offload_host_sysctls[SYSCTLS] = {
+	[TTL] = {"net/ipv4/ip_default_ttl", 64},
+	[HOP_LIMIT] = {"net/ipv6/conf/default/hop_limit", 64},
+	[FORWARD_V4] = {"net/ipv4/ip_forward", 1},
+	[FORWARD_V6] = {"net/ipv6/conf/all/forwarding", 0},
+	[NO_PMTU_DISC] = {"net/ipv4/ip_no_pmtu_disc", 0},
+};
 
 struct lb_udp_host {
 	struct lb_udp_program *program;
 	struct lb_host *host;
 	struct lb_thread thread;
 	struct lb_host_subscriber changes;
-	struct lb_timer settle, sysctls;
+	struct lb_timer settle, retry;
 	struct lb_routes routes; /* as the program has them */
-	bool outdated;
-	bool failed;
+	pthread_mutex_t lock;    /* of the reader of the sysctls, and for <is_usable> */
+	int sysctls[SYSCTLS];    /* open, because a worker may not open files */
+	uint64_t fresh_until_ms; /* atomic */
+	bool is_usable;          /* the program has the routes */
+	bool outdated, has_failed;
 	bool forwards, has_bridges; /* atomic */
 };
 
+/* The caller has the lock. */
 static void offload_host_read_sysctls(struct lb_udp_host *h)
 {
 	struct lb_udp_shared *shared = lb_udp_program_shared(h->program);
-	int limits[2] = {
-		lb_sysctl_number("net/ipv4/ip_default_ttl", HOP_LIMIT_DEFAULT),
-		lb_sysctl_number("net/ipv6/conf/default/hop_limit", HOP_LIMIT_DEFAULT),
-	};
-	bool forwards = lb_sysctl_number("net/ipv4/ip_forward", 1) ||
-			lb_sysctl_number("net/ipv6/conf/all/forwarding", 0);
+	int v[SYSCTLS];
 
+	for (int i = 0; i < SYSCTLS; i++)
+		v[i] = lb_sysctl_read_number(h->sysctls[i], offload_host_sysctls[i].otherwise);
 	/* Sockets then do not set DF, and give each datagram an ID. */
-	if (lb_sysctl_number("net/ipv4/ip_no_pmtu_disc", 0))
-		limits[0] = 0;
+	if (v[NO_PMTU_DISC])
+		v[TTL] = 0;
 	for (int i = 0; i < 2; i++)
-		__atomic_store_n(&shared->hop_limit[i], h->failed ? 0 : (uint8_t)limits[i],
+		__atomic_store_n(&shared->hop_limit[i],
+				 h->is_usable ? (uint8_t)v[i ? HOP_LIMIT : TTL] : 0,
 				 __ATOMIC_RELAXED);
-	__atomic_store_n(&h->forwards, forwards, __ATOMIC_RELAXED);
+	__atomic_store_n(&h->forwards, v[FORWARD_V4] || v[FORWARD_V6], __ATOMIC_RELAXED);
+}
+
+static void offload_host_publish(struct lb_udp_host *h, bool is_usable)
+{
+	LB_UDP_LOCKED(&h->lock);
+
+	h->is_usable = is_usable;
+	offload_host_read_sysctls(h);
+}
+
+static void offload_host_renew(struct lb_udp_host *h, uint64_t now_ms)
+{
+	LB_UDP_LOCKED(&h->lock);
+
+	if (now_ms < h->fresh_until_ms)
+		return;
+	offload_host_read_sysctls(h);
+	__atomic_store_n(&h->fresh_until_ms, now_ms + SYSCTLS_MS, __ATOMIC_RELEASE);
+}
+
+void lb_udp_host_refresh(struct lb_udp_host *h, uint64_t now_ms)
+{
+	if (now_ms >= __atomic_load_n(&h->fresh_until_ms, __ATOMIC_ACQUIRE))
+		offload_host_renew(h, now_ms);
 }
 
 /*
@@ -88,12 +129,16 @@ static void offload_host_read(struct lb_udp_host *h)
 		lb_routes_free(&h->routes);
 		h->routes = fresh;
 	}
-	if (err && !h->failed)
+	if (err && !h->has_failed)
 		lb_warn("udp: sockets forward all datagrams until the kernel has the routes: %s",
 			strerror(-err));
-	h->failed = err;
+	h->has_failed = err;
 	h->outdated = false;
-	offload_host_read_sysctls(h);
+	offload_host_publish(h, !err);
+	if (err)
+		lb_timer_start(h->thread.loop, &h->retry, RETRY_MS);
+	else
+		lb_timer_stop(h->thread.loop, &h->retry);
 }
 
 static void offload_host_on_settle(struct lb_timer *t)
@@ -111,21 +156,15 @@ static void offload_host_on_change(struct lb_host_subscriber *s, unsigned int su
 	struct lb_udp_host *h = lb_container_of(s, struct lb_udp_host, changes);
 
 	if (subjects & LB_CHANGE_FIREWALL)
-		offload_host_read_sysctls(h);
+		offload_host_publish(h, !h->has_failed);
 	h->outdated |= (subjects & LB_CHANGE_ROUTING) != 0;
 	if (!h->settle.armed)
 		offload_host_on_settle(&h->settle);
 }
 
-static void offload_host_on_sysctls(struct lb_timer *t)
+static void offload_host_on_retry(struct lb_timer *t)
 {
-	struct lb_udp_host *h = lb_container_of(t, struct lb_udp_host, sysctls);
-
-	if (h->failed)
-		offload_host_read(h);
-	else
-		offload_host_read_sysctls(h);
-	lb_timer_start(h->thread.loop, t, SYSCTLS_MS);
+	offload_host_read(lb_container_of(t, struct lb_udp_host, retry));
 }
 
 int lb_udp_host_new(struct lb_udp_host **ret, struct lb_udp_program *program)
@@ -135,11 +174,16 @@ int lb_udp_host_new(struct lb_udp_host **ret, struct lb_udp_program *program)
 
 	if (!h)
 		return -ENOMEM;
+	for (int i = 0; i < SYSCTLS; i++)
+		h->sysctls[i] = -1;
+	h->lock = LB_UDP_LOCK_INIT;
+	/* Until lb_udp_host_follow(), the program goes on with what the last daemon has told it. */
+	h->fresh_until_ms = UINT64_MAX;
 	h->program = program;
 	h->host = lb_udp_program_host(program);
 	h->changes.fn = offload_host_on_change;
 	lb_timer_init(&h->settle, offload_host_on_settle);
-	lb_timer_init(&h->sysctls, offload_host_on_sysctls);
+	lb_timer_init(&h->retry, offload_host_on_retry);
 	err = lb_loop_new(&h->thread.loop);
 	if (!err)
 		err = lb_host_subscribe(h->host, h->thread.loop, &h->changes);
@@ -152,8 +196,11 @@ int lb_udp_host_follow(struct lb_udp_host *h)
 {
 	if (h->thread.runs)
 		return 0;
+	for (int i = 0; i < SYSCTLS; i++)
+		if (h->sysctls[i] < 0)
+			h->sysctls[i] = lb_sysctl_open(offload_host_sysctls[i].name);
 	offload_host_read(h);
-	lb_timer_start(h->thread.loop, &h->sysctls, SYSCTLS_MS);
+	__atomic_store_n(&h->fresh_until_ms, 0, __ATOMIC_RELEASE);
 	return lb_thread_start(&h->thread, h->thread.loop, "udp-routes");
 }
 
@@ -178,5 +225,7 @@ void lb_udp_host_free(struct lb_udp_host **ph)
 	lb_host_unsubscribe(h->host, &h->changes);
 	lb_loop_free(h->thread.loop);
 	lb_routes_free(&h->routes);
+	for (int i = 0; i < SYSCTLS; i++)
+		lb_cleanup_close(&h->sysctls[i]);
 	free(h);
 }

@@ -23,6 +23,10 @@
 #include "udp/shard.h"
 
 #define TICK_MS 2u
+/* The tick while no datagram waits for it. The reader of a listener reads the ring anyway. */
+#define SLOW_TICK_MS 20u
+/* Most gates that wait for a slow tick. */
+#define SLOW_OPENING_MAX 256u
 /*
  * After so many ticks a gate opens although datagrams seem to wait. Either they were dropped on
  * their way up, or they come faster than the daemon reads them, and need the kernel most. A clock
@@ -102,10 +106,10 @@ void lb_udp_offload_note_path(struct lb_udp_entry *e, bool moved)
 
 /* --- gates ------------------------------------------------------------------------------------ */
 
-static void offload_keep_ticking(struct lb_udp_offload *o)
+static void offload_tick_within(struct lb_udp_offload *o, uint64_t ms)
 {
-	if (!o->tick.armed)
-		lb_timer_start(o->udp->loop, &o->tick, TICK_MS);
+	if (!o->tick.armed || o->tick.due_ms > lb_loop_now_ms(o->udp->loop) + ms + 1)
+		lb_timer_start(o->udp->loop, &o->tick, ms);
 }
 
 static void offload_set_gate(struct lb_udp_entry *e, unsigned int leg, uint32_t gate)
@@ -163,6 +167,7 @@ void lb_udp_offload_begin(struct lb_udp_entry *e)
 	if (o) {
 		uint64_t hash = lb_udp_hash(&client->key, e->udp->opts.table.meta->secret);
 
+		lb_udp_host_refresh(o->host, lb_loop_now_ms(e->udp->loop));
 		client->seen |= __sync_bool_compare_and_swap(lb_udp_stray_of(o->shared, hash),
 							     lb_udp_tag(hash), 0);
 		if (!lb_udp_is_in_range(e) && lb_udp_conntrack_is_helped(o, f))
@@ -217,6 +222,8 @@ void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int leg, const struc
 		lb_udp_conntrack_saw_nat(o);
 	}
 	offload_count_down(&f->side[leg].gate, lb_udp_message_count(m));
+	if (e->opening[leg])
+		offload_tick_within(o, TICK_MS);
 	if (e->opening[leg] || lb_udp_gate_is_open(e, leg) ||
 	    o->opening_count == LB_UDP_OPENING_MAX || offload_why_not(e))
 		return;
@@ -225,7 +232,10 @@ void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int leg, const struc
 	e->opening[leg] = true;
 	o->opening[o->opening_count++] = (struct lb_udp_opening){
 		lb_udp_state(f), o->ticks, lb_udp_number(e), leg, offload_epoch(e->udp)};
-	offload_keep_ticking(o);
+	if (lb_udp_awaits_only_answer(f) && o->opening_count < SLOW_OPENING_MAX)
+		offload_tick_within(o, SLOW_TICK_MS);
+	else
+		offload_tick_within(o, TICK_MS);
 }
 
 void lb_udp_offload_refused(struct lb_udp_entry *e)
@@ -314,6 +324,8 @@ static void offload_try_gates(struct lb_udp_offload *o)
 	}
 	o->opening_count = kept;
 	o->opens_at_once = false;
+	if (kept)
+		offload_tick_within(o, TICK_MS);
 }
 
 void lb_udp_offload_after_sending(struct lb_udp *u)
@@ -349,6 +361,8 @@ void lb_udp_offload_visit(struct lb_udp_entry *e)
 	const struct lb_udp_side *backend = &lb_udp_flow_of(e)->side[LB_LEG_BACKEND];
 	bool bypasses = offload_check_bypass(e);
 
+	if (e->udp->offload)
+		lb_udp_host_refresh(e->udp->offload->host, lb_loop_now_ms(e->udp->loop));
 	/* The backend's gate stays open: an answer through our socket would make a new entry. */
 	if (e->udp->offload && lb_udp_gate_is_open(e, LB_LEG_CLIENT) &&
 	    lb_udp_tracked_is_deleted(e))
@@ -478,7 +492,7 @@ void lb_udp_offload_collect(struct lb_udp *u)
 	if (!u->offload || u->paused || !offload_consume(u->offload))
 		return;
 	u->offload->is_busy = true;
-	offload_keep_ticking(u->offload);
+	offload_tick_within(u->offload, SLOW_TICK_MS);
 }
 
 static void offload_on_ring(struct lb_watch *w, uint32_t events)
@@ -486,7 +500,7 @@ static void offload_on_ring(struct lb_watch *w, uint32_t events)
 	struct lb_udp_offload *o = lb_container_of(w, struct lb_udp_offload, ring);
 
 	lb_udp_offload_collect(o->udp);
-	offload_keep_ticking(o);
+	offload_tick_within(o, SLOW_TICK_MS);
 }
 
 static void offload_on_tick(struct lb_timer *t)
@@ -500,7 +514,7 @@ static void offload_on_tick(struct lb_timer *t)
 	if (!o->is_busy)
 		__atomic_store_n(&o->shared->polls, 0, __ATOMIC_SEQ_CST);
 	if (o->is_busy || o->opening_count)
-		offload_keep_ticking(o);
+		offload_tick_within(o, SLOW_TICK_MS);
 	o->is_busy = false;
 	lb_udp_offload_collect(o->udp);
 	o->opens_at_once = true;
@@ -568,7 +582,7 @@ void lb_udp_offload_start(struct lb_udp *u)
 	/* No tick has run during the pause. */
 	lb_udp_for_each_shard (s, u)
 		if (s == u || s->offload->opening_count)
-			offload_keep_ticking(s->offload);
+			offload_tick_within(s->offload, TICK_MS);
 	if (!err)
 		return;
 	lb_warn("udp: graft is not in service (load): %s", strerror(-err));
