@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
 """The benchmark's turns are in a fair order, and reports and pages say what was measured."""
+import re
 import sys
 from collections import Counter
 from pathlib import Path
@@ -8,6 +9,7 @@ import pytest
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "scripts/benchmarks"))
 
+import bench
 import bench_lab
 import bench_measure
 import bench_packets
@@ -79,6 +81,20 @@ def test_publishing_replaces_only_what_is_between_the_marks(tmp_path):
         bench_pages.publish(page, "y", "new\n")
     bench_pages.publish(page, "x", "new\n")
     assert page.read_text() == "a\n<!-- x: begin -->\nnew\n<!-- x: end -->\nb\n"
+
+
+def test_the_pages_have_every_workload_and_every_column_once_from_one_commit():
+    commits, headings = set(), []
+    for page, name, _ in bench.PLACES:
+        before, after = bench_pages.around_marks(page, name)
+        text = Path(page).read_text().removeprefix(before).removesuffix(after)
+        heading, _, *rows = [line[2:-2].split(" | ") for line in re.findall(r"^\|.*", text, re.M)]
+        assert [row[0].split(" (")[0] for row in rows] == [one.title for one in USUAL.values()]
+        headings += heading[1:]
+        commits.update(re.findall(r"^Commit (\S+),", text, re.M))
+        assert not re.findall(r"[Cc]ommit \S+-dirty", before + text + after)
+    assert headings == list(bench_table.COLUMNS) and len(commits) == 1
+    assert bench_pages.around_marks(bench_pages.PAGE, "packets")
 
 
 def test_the_table_of_packets_has_times_rates_and_ratios_within_each_round():
