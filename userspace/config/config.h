@@ -24,6 +24,7 @@
 #include "config/rule_config.h"
 
 struct lb_config_hidden;
+struct lb_list_file;
 struct lb_listen_names;
 struct lb_yaml_node;
 
@@ -112,6 +113,9 @@ struct lb_config {
 	struct lb_config_hidden *hidden;
 	size_t hidden_count;
 	struct lb_listen_names *listen_names; /* NULL: `listen` has no host name */
+	struct lb_list_file **list_files;     /* see config/list_files.h */
+	size_t list_files_count;
+	struct lb_rule_text *context; /* the top level, for config/reuse.h; may be NULL */
 	struct lb_rule_config *rules;
 	size_t rules_count;
 	/*

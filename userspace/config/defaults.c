@@ -88,6 +88,8 @@ static void defaults_warn_of_defeats(const struct lb_yaml_node *written,
 	char path[32];
 
 	for (size_t i = 0; lb_yaml_at(own, i); i++) {
+		if (lb_yaml_at(own, i)->known)
+			continue;
 		snprintf(path, sizeof(path), "rules[%zu]", i);
 		lb_inherit_warn(lb_yaml_at(own, i), lb_yaml_at(all, i), path, notices);
 		defaults_warn_of_dropped(lb_yaml_at(own, i), lb_yaml_get(written, "defaults"), path,

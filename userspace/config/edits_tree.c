@@ -186,7 +186,7 @@ static const struct lb_yaml_node *edits_each(struct editor *e, const struct lb_y
 
 	for (size_t i = 0; (was = lb_yaml_at(list, i)); i++) {
 		const struct lb_yaml_node *is =
-			was->kind == LB_YAML_MAPPING ? edit(e, was, rule) : was;
+			was->kind == LB_YAML_MAPPING && !was->known ? edit(e, was, rule) : was;
 
 		changed = changed || is != was;
 		edits_append(e, copy, NULL, is);

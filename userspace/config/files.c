@@ -4,6 +4,7 @@
 
 #include <stdarg.h>
 #include <stdio.h>
+#include <sys/param.h>
 
 #include "base/cleanup.h"
 #include "base/unix_addr.h"
@@ -134,10 +135,8 @@ static void files_visit_part(struct visit_of_rule of, const struct lb_rule_confi
 	files_visit_checks(of, part);
 }
 
-static void files_visit_rule(const struct visit *v, const struct lb_rule_config *rule, size_t i)
+static void files_visit_parts(const struct visit *v, const struct lb_rule_config *rule, size_t i)
 {
-	files_visit(v, rule->allow_list_file, "rules[%zu].allow_list_file", i);
-	files_visit(v, rule->deny_list_file, "rules[%zu].deny_list_file", i);
 	files_visit_part((struct visit_of_rule){v, i, ""}, rule);
 	for (size_t j = 0; j < rule->sni_count; j++) {
 		struct lb_rule_config part;
@@ -157,8 +156,14 @@ void lb_config_each_file(const struct lb_config *config, lb_config_file_fn fn, v
 
 	if (config->cluster.enabled)
 		files_visit(&v, config->cluster.key_file, "cluster.key_file");
-	for (size_t i = 0; i < config->rules_count; i++)
-		files_visit_rule(&v, &config->rules[i], i);
+	for (size_t i = 0; i < config->rules_count; i++) {
+		const struct lb_rule_config *rule = &config->rules[i];
+
+		files_visit(&v, rule->allow_list_file, "rules[%zu].allow_list_file", i);
+		files_visit(&v, rule->deny_list_file, "rules[%zu].deny_list_file", i);
+		if (!rule->is_reused || rule->reads_files)
+			files_visit_parts(&v, rule, i);
+	}
 }
 
 /* <route> is "sni[1].", or "" for the rule itself. */
@@ -198,9 +203,11 @@ bool lb_config_reads_files(const struct lb_rule_config *rule)
 {
 	bool found = false;
 
-	files_visit_rule(&(struct visit){files_note, &found, &found}, rule, 0);
+	files_visit_parts(&(struct visit){files_note, &found, &found}, rule, 0);
 	return found;
 }
+
+#define RECENT_FILES 8u
 
 struct stamps {
 	struct lb_config_inputs *inputs;
@@ -211,6 +218,10 @@ static void files_stamp_one(void *arg, const char *key, const char *path)
 {
 	struct stamps *s = arg;
 
+	/* Rules that inherit their files name the same few, one after the other. */
+	for (size_t i = 1; i <= MIN(s->inputs->count, RECENT_FILES); i++)
+		if (!strcmp(s->inputs->all[s->inputs->count - i].path, path))
+			return;
 	if (!s->err)
 		s->err = lb_config_inputs_add(s->inputs, path, false, false);
 }

@@ -14,7 +14,7 @@ typedef void (*lb_config_file_fn)(void *arg, const char *key, const char *path);
 void lb_config_each_file(const struct lb_config *config, lb_config_file_fn fn, void *arg);
 /* Calls <fn> for each backend that is a socket file. A reload does not need these. */
 void lb_config_each_socket(const struct lb_config *config, lb_config_file_fn fn, void *arg);
-/* Whether a load reads a file for <rule>: one that it names, or the system's CA certificates. */
+/* Whether <rule> needs other files than its lists: those that it names, or the system's CAs. */
 bool lb_config_reads_files(const struct lb_rule_config *rule);
 /* Appends these files to <inputs>, with their present stamps. Returns 0 or -ENOMEM. */
 int lb_config_stamp_files(const struct lb_config *config, struct lb_config_inputs *inputs);

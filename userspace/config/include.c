@@ -9,18 +9,18 @@
 
 #include "base/cleanup.h"
 #include "base/file_problem.h"
-#include "base/name_index.h"
 #include "base/regular_file.h"
 #include "config/env.h"
 #include "config/glob.h"
+#include "config/reuse.h"
 #include "config/schema/schema.h"
 
 struct loader {
 	struct lb_yaml *doc; /* has the nodes of all files */
 	struct lb_config_inputs *inputs;
 	struct lb_config_notices *notices;
-	struct lb_name_index before; /* the inputs of an earlier load, by their paths */
-	char *buffer;                /* LB_YAML_BYTES_MAX + 1 bytes, for one file at a time */
+	struct lb_reuse *reuse; /* NULL: the caller has no use for pieces */
+	char *buffer;           /* LB_YAML_BYTES_MAX + 1 bytes, for one file at a time */
 	bool again; /* the caller brings the texts in their order, so no `include` is followed */
 	bool only_paths; /* the caller wants to know the inputs, and not what they say */
 	/* The top level, the rules and the health ports of all files. */
@@ -48,12 +48,10 @@ static int include_take(struct loader *l, const struct entry *outer, size_t inpu
 			const struct lb_yaml_node *top);
 
 static int include_parse(struct lb_yaml **ret, const char *data, size_t size,
-			 struct lb_yaml_tape *tape, struct lb_config_env env)
+			 struct lb_config_env env)
 {
-	const struct lb_yaml_options options = {.may_be_empty = env.lines_before > 0,
-						.expand = lb_config_env_expand,
-						.arg = &env,
-						.tape = tape};
+	const struct lb_yaml_options options = {
+		.may_be_empty = env.lines_before > 0, .expand = lb_config_env_expand, .arg = &env};
 	struct lb_yaml_error error = {0};
 	int r = lb_yaml_parse(ret, data, size, &options, &error);
 
@@ -63,16 +61,43 @@ static int include_parse(struct lb_yaml **ret, const char *data, size_t size,
 	return r;
 }
 
-/* Keeps <size> bytes of the buffer in the newest input, with their tape if there is one. */
-static int include_keep(struct loader *l, size_t size)
+static int include_parse_rest(struct lb_yaml **ret, const struct lb_config_input *file,
+			      struct lb_config_env env)
 {
-	struct lb_config_input *file = &l->inputs->all[l->inputs->count - 1];
-	const struct lb_config_input *was = lb_name_index_find(&l->before, NULL, file->path);
-	int r = lb_config_inputs_keep(l->inputs, l->buffer, size);
+	LB_AUTO_FREE char *rest = malloc(file->size);
 
-	if (r || !was || was->size != size || memcmp(was->text, file->text, size) != 0)
+	if (!rest)
+		return -ENOMEM;
+	return include_parse(ret, rest,
+			     lb_pieces_shorten(&file->pieces, file->text, file->size, rest), env);
+}
+
+/* Parses the text of <file>, without the rules that the load may skip. */
+static int include_parse_file(struct lb_yaml **ret, struct loader *l, struct lb_config_input *file)
+{
+	const struct lb_config_env env = {l->notices, getenv, file->lines_before};
+	int r;
+
+	if (!l->reuse)
+		return include_parse(ret, file->text, file->size, env);
+	r = lb_pieces_find(&file->pieces, file->text, file->size);
+	if (r)
 		return r;
-	return lb_yaml_tape_copy(&file->tape, &was->tape);
+	switch (lb_reuse_recognise(l->reuse, file)) {
+	case LB_REUSE_NOTHING:
+		r = include_parse(ret, file->text, file->size, env);
+		break;
+	case LB_REUSE_RULES:
+		r = include_parse_rest(ret, file, env);
+		break;
+	case LB_REUSE_FILE:
+		*ret = lb_pieces_build(&file->pieces);
+		r = *ret ? 0 : -ENOMEM;
+		break;
+	}
+	if (!r && !lb_pieces_confirm(&file->pieces, *ret))
+		l->reuse->has_doubt = true;
+	return r;
 }
 
 /* --- the keys of one file --------------------------------------------------------------------- */
@@ -237,8 +262,7 @@ static int include_add_text(const struct entry *e)
 	l->bytes += file->size;
 	if (l->only_paths && !include_may_include(file))
 		return 0;
-	r = include_parse(&part, file->text, file->size, &file->tape,
-			  (struct lb_config_env){l->notices, getenv, file->lines_before});
+	r = include_parse_file(&part, l, file);
 	if (r)
 		return r == -EINVAL ? 0 : r;
 	top = part->root;
@@ -279,7 +303,7 @@ static int include_on_file(void *arg, const char *path, bool listed)
 	r = include_read_file(e->l, path, &size);
 	if (r)
 		return include_on_failure(arg, path, r);
-	return include_keep(e->l, size) ?: include_add_text(e);
+	return lb_config_inputs_keep(e->l->inputs, e->l->buffer, size) ?: include_add_text(e);
 }
 
 static int include_follow(struct entry *e)
@@ -333,8 +357,7 @@ static int include_add_main(struct loader *l)
 
 	if (l->only_paths && !include_may_include(file))
 		return 0;
-	r = include_parse(&l->doc, file->text, file->size, &file->tape,
-			  (struct lb_config_env){l->notices, getenv, 0});
+	r = include_parse_file(&l->doc, l, file);
 	if (r || !lb_yaml_get(l->doc->root, "include"))
 		return r;
 	top = l->doc->root;
@@ -361,51 +384,41 @@ static int include_load(struct loader *l, int fd)
 	else if (r)
 		lb_config_notices_add(l->notices, LB_CONFIG_ERROR, 1, 1, NULL, "cannot be read: %s",
 				      lb_file_problem(r));
-	return r ?: include_keep(l, size) ?: include_add_main(l);
-}
-
-static int include_index(struct lb_name_index *index, const struct lb_config_inputs *inputs)
-{
-	const size_t count = inputs ? inputs->count : 0;
-	int r = lb_name_index_init(index, count);
-
-	for (size_t i = 0; i < count && !r; i++)
-		if (inputs->all[i].text)
-			(void)lb_name_index_add(index, NULL, inputs->all[i].path, &inputs->all[i]);
-	return r;
+	return r ?: lb_config_inputs_keep(l->inputs, l->buffer, size) ?: include_add_main(l);
 }
 
 static int include_read(struct lb_yaml **doc, struct lb_config_inputs *inputs, const char *path,
-			const struct lb_config_inputs *before, bool only_paths,
-			struct lb_config_notices *notices)
+			struct lb_reuse *reuse, bool only_paths, struct lb_config_notices *notices)
 {
 	LB_AUTO_FREE char *buffer = malloc(LB_YAML_BYTES_MAX + 1);
-	struct loader l = {
-		.inputs = inputs, .notices = notices, .buffer = buffer, .only_paths = only_paths};
+	struct loader l = {.inputs = inputs,
+			   .notices = notices,
+			   .reuse = reuse,
+			   .buffer = buffer,
+			   .only_paths = only_paths};
 	const bool may_be_pipe = !only_paths;
 	LB_AUTO_CLOSE int fd = -1;
 	int r;
 
-	if (!buffer || lb_config_inputs_add(inputs, path, false, false) ||
-	    include_index(&l.before, before))
+	if (!buffer || lb_config_inputs_add(inputs, path, false, false))
 		return -ENOMEM;
 	fd = may_be_pipe ? open(path, O_RDONLY | O_CLOEXEC) : lb_regular_file_open(path);
 	r = include_load(&l, fd < 0 && may_be_pipe ? -errno : fd);
-	lb_name_index_fini(&l.before);
 	*doc = l.doc;
 	return !r && notices->errors ? -EINVAL : r;
 }
 
 int lb_config_include_read(struct lb_yaml **doc, struct lb_config_inputs *inputs, const char *path,
-			   const struct lb_config_inputs *before, struct lb_config_notices *notices)
+			   struct lb_reuse *reuse, struct lb_config_notices *notices)
 {
-	return include_read(doc, inputs, path, before, false, notices);
+	return include_read(doc, inputs, path, reuse, false, notices);
 }
 
 int lb_config_include_again(struct lb_yaml **doc, struct lb_config_inputs *inputs,
-			    const struct lb_config_inputs *texts, struct lb_config_notices *notices)
+			    const struct lb_config_inputs *texts, struct lb_reuse *reuse,
+			    struct lb_config_notices *notices)
 {
-	struct loader l = {.inputs = inputs, .notices = notices, .again = true};
+	struct loader l = {.inputs = inputs, .notices = notices, .reuse = reuse, .again = true};
 	int r = lb_config_inputs_copy_one(inputs, texts->all) ?: include_add_main(&l);
 
 	for (size_t i = 1; i < texts->count && !r; i++) {
@@ -420,7 +433,7 @@ int lb_config_include_again(struct lb_yaml **doc, struct lb_config_inputs *input
 int lb_config_include_parse(struct lb_yaml **doc, const char *data, size_t size,
 			    struct lb_config_notices *notices)
 {
-	int r = include_parse(doc, data, size, NULL, (struct lb_config_env){.notices = notices});
+	int r = include_parse(doc, data, size, (struct lb_config_env){.notices = notices});
 	const struct lb_yaml_node *key = r ? NULL : lb_yaml_get_key((*doc)->root, "include");
 
 	if (key)

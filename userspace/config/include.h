@@ -16,21 +16,22 @@
 #include "config/notices.h"
 #include "config/yaml.h"
 
+struct lb_reuse;
+
 /* Longest chain of files that include each other, without the main file. */
 #define LB_CONFIG_INCLUDE_DEPTH_MAX 8u
 
 /*
  * The main file <path> may be a pipe. Returns 0; -EINVAL with errors in <notices>; -ENOMEM; or the
- * error of reading <path>. The caller frees *doc and <inputs>, also after a failure. A file that
- * has the same text in <before> (may be NULL) is not parsed again.
+ * error of reading <path>. The caller frees *doc and <inputs>, also after a failure. The rules that
+ * <reuse> skips are placeholders in the tree.
  */
 int lb_config_include_read(struct lb_yaml **doc, struct lb_config_inputs *inputs, const char *path,
-			   const struct lb_config_inputs *before,
-			   struct lb_config_notices *notices);
+			   struct lb_reuse *reuse, struct lb_config_notices *notices);
 
 /* The same for the texts that an earlier call has kept in <texts>. No file is opened. */
 int lb_config_include_again(struct lb_yaml **doc, struct lb_config_inputs *inputs,
-			    const struct lb_config_inputs *texts,
+			    const struct lb_config_inputs *texts, struct lb_reuse *reuse,
 			    struct lb_config_notices *notices);
 
 /* The same for bytes in memory. They cannot include files, and see no environment variable. */

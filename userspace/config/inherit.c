@@ -136,7 +136,12 @@ struct lb_yaml_node *lb_inherit_rule(struct lb_merger *m, struct lb_yaml_node *r
 {
 	const struct lb_yaml_node *protocol = lb_yaml_get(rule, "protocol");
 
-	if (rule->kind != LB_YAML_MAPPING)
+	/* A skipped rule counts with the most that it can inherit. */
+	if (rule->known) {
+		m->nodes += defaults->weight;
+		m->text_bytes += defaults->text_bytes;
+	}
+	if (rule->kind != LB_YAML_MAPPING || rule->known)
 		return rule;
 	m->udp = lb_schema_means(lb_schema_find(&lb_schema_rule, "protocol"),
 				 protocol ? protocol : lb_yaml_get(defaults, "protocol"), "udp");

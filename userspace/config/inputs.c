@@ -70,10 +70,7 @@ int lb_config_inputs_copy_one(struct lb_config_inputs *inputs, const struct lb_c
 	int err = lb_config_inputs_add_stamped(inputs, from->path, from->folder, from->listed,
 					       from->stamp);
 
-	if (err || !from->text)
-		return err;
-	return lb_config_inputs_keep(inputs, from->text, from->size)
-		       ?: lb_yaml_tape_copy(&inputs->all[inputs->count - 1].tape, &from->tape);
+	return err || !from->text ? err : lb_config_inputs_keep(inputs, from->text, from->size);
 }
 
 int lb_config_inputs_copy_stamps(struct lb_config_inputs *to, const struct lb_config_inputs *from)
@@ -103,7 +100,7 @@ void lb_config_inputs_fini(struct lb_config_inputs *inputs)
 	for (size_t i = 0; i < inputs->count; i++) {
 		free(inputs->all[i].path);
 		free(inputs->all[i].text);
-		lb_yaml_tape_fini(&inputs->all[i].tape);
+		free(inputs->all[i].pieces.all);
 	}
 	free(inputs->all);
 	*inputs = (struct lb_config_inputs){0};

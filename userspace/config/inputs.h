@@ -10,7 +10,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "config/yaml_tape.h"
+#include "config/pieces.h"
 
 /* Largest number of included files, and of folders that are listed to find them. */
 #define LB_CONFIG_FILES_MAX 4096u
@@ -29,7 +29,7 @@ struct lb_config_input {
 	struct lb_config_stamp stamp;
 	char *text; /* the <size> bytes that were read; NULL: none were */
 	size_t size;
-	struct lb_yaml_tape tape; /* of <text> */
+	struct lb_pieces pieces; /* of <text> */
 	/* In the one tree of all files, its lines have this number added. 0: it has no lines. */
 	uint32_t lines_before;
 	size_t first_rule, rules; /* its part of the list of all rules */
@@ -52,7 +52,7 @@ int lb_config_inputs_add_stamped(struct lb_config_inputs *inputs, const char *pa
 				 bool listed, struct lb_config_stamp stamp);
 /* Keeps a copy of <text> in the newest input. 0 or -ENOMEM. */
 int lb_config_inputs_keep(struct lb_config_inputs *inputs, const char *text, size_t size);
-/* Appends a copy of <from>, with its stamp, text and tape. 0 or -ENOMEM. */
+/* Appends a copy of <from>, with its stamp and text. 0 or -ENOMEM. */
 int lb_config_inputs_copy_one(struct lb_config_inputs *inputs, const struct lb_config_input *from);
 /* Appends all paths of <from> with their stamps, but without their texts. 0 or -ENOMEM. */
 int lb_config_inputs_copy_stamps(struct lb_config_inputs *to, const struct lb_config_inputs *from);

@@ -66,15 +66,20 @@ const struct lb_listen_config *lb_config_wide_at(const struct lb_rule_config *ru
 	return NULL;
 }
 
+const struct lb_yaml_node *lb_config_listen_node(const struct lb_yaml_node *rules, size_t rule)
+{
+	return lb_yaml_get(lb_yaml_at(rules, rule), "listen") ?: rules;
+}
+
 static void listen_complain(struct lb_config_notices *notices, const struct lb_yaml_node *rules,
 			    size_t rule, size_t found)
 {
-	const struct lb_yaml_node *where = lb_yaml_get(lb_yaml_at(rules, rule), "listen");
+	const struct lb_yaml_node *where = lb_config_listen_node(rules, rule);
 	char key[48];
 
 	(void)snprintf(key, sizeof(key), "rules[%zu].listen", rule);
 	lb_config_notices_add(
-		notices, LB_CONFIG_ERROR, where ? where->line : 0, where ? where->column : 0, key,
+		notices, LB_CONFIG_ERROR, where->line, where->column, key,
 		"%zu addresses, with each port of a range counted: all rules together "
 		"may have at most %u",
 		found, LB_LISTEN_ALL_MAX);

@@ -42,4 +42,7 @@ int lb_config_listen_build(struct lb_config *config, const struct lb_yaml_node *
 			   struct lb_config_notices *notices);
 void lb_config_listen_free(struct lb_config *config);
 
+/* The place for a message about `listen` of rule number <rule>, even if the load has skipped it. */
+const struct lb_yaml_node *lb_config_listen_node(const struct lb_yaml_node *rules, size_t rule);
+
 #endif

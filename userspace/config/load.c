@@ -18,6 +18,8 @@
 #include "config/files.h"
 #include "config/hidden.h"
 #include "config/include.h"
+#include "config/kept_files.h"
+#include "config/list_files.h"
 #include "config/listen.h"
 #include "config/listen_names.h"
 #include "config/locations.h"
@@ -121,39 +123,55 @@ static int config_prepare(struct lb_config *config, struct lb_yaml *doc,
 		notices);
 }
 
-static int config_build(struct lb_config *config, const struct lb_yaml_node *root,
-			const struct lb_config_origin *origin, lb_config_extra_check extra_check,
-			struct lb_config_notices *notices)
+/* One attempt to load a configuration. */
+struct load {
+	const struct lb_config_origin *origin;
+	lb_config_extra_check extra_check;
+	struct lb_config_notices *notices;
+	struct lb_reuse reuse;
+	bool lacks_files; /* it was to read none, but needs one that is not in force */
+};
+
+/* Returns what ends a load after a step with the result <r>, or 0. */
+static int config_result(const struct load *l, int r)
 {
-	const size_t added = notices->added;
-	int r;
+	return r ?: l->notices->out_of_memory ? -ENOMEM : l->notices->errors ? -EINVAL : 0;
+}
 
-	r = lb_config_reuse_read(config, origin->before, root, notices);
-	if (!r && !notices->errors) {
-		bool has_messages;
+/* Reads, completes and checks the keys. */
+static int config_read(struct load *l, struct lb_config *config, const struct lb_yaml_node *root)
+{
+	int r = config_result(l, lb_reuse_read(&l->reuse, config, root, l->notices));
 
-		config_fill_in(config, root, config->path ? getenv("NUM_ACCEPTORS") : NULL,
-			       notices);
-		if (notices->out_of_memory)
-			return -ENOMEM;
-		has_messages = notices->added != added;
-		r = lb_config_listen_build(config, root, notices);
-		if (!r && !notices->errors && config->path &&
-		    (origin->trace || config->reload_on_change))
-			r = lb_config_stamp_files(config, &config->named);
-		if (!r && !notices->errors)
-			r = lb_config_check(config, root, notices);
-		if (!r && extra_check && !notices->errors)
-			extra_check(config, root, notices);
-		if (!r && !notices->errors) {
-			lb_config_merge_backends(config);
-			lb_config_reuse_settle(config, root, has_messages);
-			r = lb_config_sni_routes_build(config);
-		}
-	}
-	if (r || notices->out_of_memory)
+	if (r)
+		return r;
+	config_fill_in(config, root, config->path ? getenv("NUM_ACCEPTORS") : NULL, l->notices);
+	if (l->notices->out_of_memory)
 		return -ENOMEM;
-	return notices->errors ? -EINVAL : 0;
+	r = config_result(l, lb_config_listen_build(config, root, l->notices));
+	r = r ?: lb_reuse_choose(&l->reuse, config);
+	if (!r && l->reuse.keeps_files)
+		r = lb_config_inputs_copy_stamps(&config->named, &l->origin->before->named);
+	else if (!r && config->path && (l->origin->trace || config->reload_on_change))
+		r = lb_config_stamp_files(config, &config->named);
+	r = r ?: config_result(l, lb_config_check(config, root, l->notices));
+	return r ?: lb_reuse_prove(&l->reuse, config) ? 0 : -EINVAL;
+}
+
+static int config_build(struct load *l, struct lb_config *config, const struct lb_yaml_node *root)
+{
+	int r = config_read(l, config, root);
+
+	if (!r && l->extra_check && !l->reuse.keeps_files)
+		l->extra_check(config, root, l->notices);
+	r = config_result(l, r);
+	if (r)
+		return r;
+	lb_config_merge_backends(config);
+	lb_reuse_settle(&l->reuse, config, root);
+	r = l->reuse.keeps_files ? lb_config_keep_files(config, l->origin->before) : 0;
+	l->lacks_files = r == -ENOENT;
+	return r ?: lb_config_sni_routes_build(config);
 }
 
 /* Ends a load with the result <r>. *config goes to *ret if all is well. */
@@ -173,15 +191,16 @@ int lb_config_parse(struct lb_config **ret, const char *data, size_t size,
 {
 	LB_AUTO(lb_config_free) struct lb_config *config = calloc(1, sizeof(*config));
 	LB_AUTO(lb_yaml_free) struct lb_yaml *doc = NULL;
+	struct load l = {.origin = &(struct lb_config_origin){0}, .notices = notices};
 	int r;
 
 	if (!config)
 		return -ENOMEM;
 	r = lb_config_include_parse(&doc, data, size, notices);
 	if (!r)
-		r = config_prepare(config, doc, &(struct lb_config_origin){0}, notices);
+		r = config_prepare(config, doc, l.origin, notices);
 	if (!r)
-		r = config_build(config, doc->root, &(struct lb_config_origin){0}, NULL, notices);
+		r = config_build(&l, config, doc->root);
 	return config_finish(ret, &config, doc, r, notices);
 }
 
@@ -192,11 +211,30 @@ static void config_trace(struct lb_config_trace *trace, const struct lb_config *
 		lb_config_trace_fini(trace);
 }
 
-int lb_config_load_from(struct lb_config **ret, const struct lb_config_origin *origin,
-			lb_config_extra_check extra_check, struct lb_config_notices *notices)
+/* Makes the tree of all files, with `defaults` and edits in each rule. */
+static int config_make_tree(struct load *l, struct lb_config *config, struct lb_yaml **doc)
+{
+	const struct lb_config_origin *origin = l->origin;
+	int r = lb_reuse_init(&l->reuse, origin->edits);
+
+	if (!r && origin->texts)
+		r = lb_config_include_again(doc, &config->inputs, origin->texts, &l->reuse,
+					    l->notices);
+	else if (!r)
+		r = lb_config_include_read(doc, &config->inputs, origin->path, &l->reuse,
+					   l->notices);
+	r = r ?: lb_reuse_note_context(&l->reuse, config, (*doc)->root);
+	if (!r && l->reuse.skipped && l->reuse.has_doubt)
+		return -EINVAL;
+	r = r ?: config_prepare(config, *doc, origin, l->notices);
+	return r || !origin->edits ? r : lb_config_edits_apply(origin->edits, *doc, &config->edits);
+}
+
+static int config_try(struct lb_config **ret, struct load *l)
 {
 	LB_AUTO(lb_config_free) struct lb_config *config = calloc(1, sizeof(*config));
 	LB_AUTO(lb_yaml_free) struct lb_yaml *doc = NULL;
+	const struct lb_config_origin *origin = l->origin;
 	int r;
 
 	if (!config)
@@ -204,23 +242,45 @@ int lb_config_load_from(struct lb_config **ret, const struct lb_config_origin *o
 	config->path = strdup(origin->path);
 	if (!config->path)
 		return -ENOMEM;
-	r = origin->texts ? lb_config_include_again(&doc, &config->inputs, origin->texts, notices)
-			  : lb_config_include_read(&doc, &config->inputs, origin->path,
-						   origin->before ? &origin->before->inputs : NULL,
-						   notices);
-	if (!r)
-		r = config_prepare(config, doc, origin, notices);
-	if (!r && origin->edits)
-		r = lb_config_edits_apply(origin->edits, doc, &config->edits);
-	if (!r)
-		r = config_build(config, doc->root, origin, extra_check, notices);
-	if (!r)
-		r = lb_config_rules_read_files(config, doc->root, notices);
+	l->notices->mentions = &l->reuse.mentions;
+	r = config_make_tree(l, config, &doc) ?: config_build(l, config, doc->root);
+	r = r
+		    ?: lb_config_list_files_read(config, origin->before, l->reuse.keeps_files,
+						 l->notices);
+	if (!r && !l->reuse.keeps_files)
+		r = lb_config_rules_read_passwords(config, doc->root, l->notices);
 	if (!r)
 		lb_config_edits_finish(config);
+	l->notices->mentions = NULL;
+	lb_reuse_fini(&l->reuse);
 	if (origin->trace && r != -ENOMEM)
 		config_trace(origin->trace, config);
-	return config_finish(ret, &config, doc, r, notices);
+	return config_finish(ret, &config, doc, r, l->notices);
+}
+
+int lb_config_load_from(struct lb_config **ret, const struct lb_config_origin *origin,
+			lb_config_extra_check extra_check, struct lb_config_notices *notices)
+{
+	bool skips = true, keeps_files = origin->texts && origin->before && !origin->reads_files;
+
+	/* Each further attempt does without one of the two shortcuts. */
+	for (;;) {
+		struct load l = {.origin = origin,
+				 .extra_check = extra_check,
+				 .notices = notices,
+				 .reuse = {origin->before, skips, keeps_files}};
+		const int r = config_try(ret, &l);
+
+		if (l.lacks_files)
+			keeps_files = false;
+		else if (r == -EINVAL && l.reuse.skipped && !l.reuse.is_proven)
+			skips = false;
+		else
+			return r;
+		lb_config_notices_fini(notices);
+		if (origin->trace)
+			lb_config_trace_fini(origin->trace);
+	}
 }
 
 int lb_config_load(struct lb_config **ret, const char *path, lb_config_extra_check extra_check,
@@ -241,7 +301,8 @@ void lb_config_free(struct lb_config **config)
 {
 	if (!*config)
 		return;
-	lb_config_reuse_release(*config);
+	lb_reuse_release(*config);
+	lb_config_list_files_free(*config);
 	lb_config_rules_free(*config);
 	lb_config_sni_routes_free(*config);
 	lb_config_listen_free(*config);

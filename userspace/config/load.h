@@ -36,9 +36,14 @@ struct lb_config_origin {
 	const struct lb_config_edits *edits; /* NULL: there are none */
 	/* An earlier configuration, whose unchanged parts save work (config/reuse.h); or NULL. */
 	const struct lb_config *before;
+	/* With <texts> and <before>, the files that the texts name are read only if this is set. */
+	bool reads_files;
 	struct lb_config_trace *trace; /* all zero, and the load fills it; NULL: it is not wanted */
 };
-/* Like lb_config_load(). Files that the texts name, such as certificates, are always read. */
+/*
+ * Like lb_config_load(). A load that reads no file takes over what <before> has found in them, and
+ * does not call <extra_check>. It reads them after all if a backend returns with files of its own.
+ */
 int lb_config_load_from(struct lb_config **ret, const struct lb_config_origin *origin,
 			lb_config_extra_check extra_check, struct lb_config_notices *notices);
 

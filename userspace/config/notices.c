@@ -11,6 +11,7 @@
 
 #include "base/array.h"
 #include "base/blank.h"
+#include "base/cleanup.h"
 #include "base/plural.h"
 
 /* Longest message: two excerpts of the file and a sentence. */
@@ -123,6 +124,18 @@ static bool notices_count(struct lb_config_notices *n, enum lb_config_severity s
 					   : n->warnings++ < LB_CONFIG_WARNINGS_KEPT;
 }
 
+static void notices_mention(struct lb_config_mentions *mentions, const char *key)
+{
+	const char *rest;
+	size_t rule;
+
+	if (!key)
+		mentions->unknown = true;
+	else if (lb_config_notice_names_rule(key, &rule, &rest) &&
+		 rule < LB_ARRAY_SIZE(mentions->rules))
+		mentions->rules[rule] = true;
+}
+
 void lb_config_notices_add(struct lb_config_notices *n, enum lb_config_severity severity,
 			   uint32_t line, uint32_t column, const char *key, const char *fmt, ...)
 {
@@ -132,7 +145,8 @@ void lb_config_notices_add(struct lb_config_notices *n, enum lb_config_severity 
 	const char *rest;
 	va_list ap;
 
-	n->added++;
+	if (n->mentions)
+		notices_mention(n->mentions, key);
 	if (!shared && !notices_count(n, severity))
 		return;
 	va_start(ap, fmt);

@@ -24,13 +24,18 @@ struct lb_config_notice {
 	size_t rules, last_rule;
 };
 
+/* What the messages of a load are about, also those that are not kept. */
+struct lb_config_mentions {
+	bool rules[4096]; /* by their numbers in the keys of the messages */
+	bool unknown;     /* a message has no key, so it may be about any rule */
+};
+
 /* Start from zeros: `struct lb_config_notices n = { 0 };`. One thread at a time. */
 struct lb_config_notices {
 	struct lb_config_notice *items;
 	size_t count;
 	size_t errors;   /* number of errors; <items> holds at most LB_CONFIG_ERRORS_KEPT of them */
 	size_t warnings; /* the same with LB_CONFIG_WARNINGS_KEPT */
-	size_t added;    /* calls of lb_config_notices_add(), also those that repeat a message */
 	bool out_of_memory; /* at least one message was lost */
 	/*
 	 * While a file is loaded: the sorted locations in `defaults`, see lb_config_location(). All
@@ -38,6 +43,7 @@ struct lb_config_notices {
 	 */
 	uint64_t *shared;
 	size_t shared_count;
+	struct lb_config_mentions *mentions; /* borrowed while a file is loaded; may be NULL */
 };
 
 static inline uint64_t lb_config_location(uint32_t line, uint32_t column)

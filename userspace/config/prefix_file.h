@@ -7,6 +7,7 @@
 #define LB_CONFIG_PREFIX_FILE_H
 
 #include <stddef.h>
+#include <stdint.h>
 #include <stdio.h>
 
 #include "config/prefix.h"
@@ -17,6 +18,8 @@
 struct lb_prefixes {
 	struct lb_prefix *all;
 	size_t count;
+	uint64_t
+		serial; /* lists of files with the same number are equal: see config/list_files.h */
 };
 
 /*

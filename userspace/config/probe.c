@@ -169,7 +169,7 @@ bool lb_config_awaits_check(const struct lb_rule_config *rule, const struct lb_b
 const struct lb_backend_config *lb_config_find_own_check(const struct lb_rule_config *rule,
 							 const char *addr)
 {
-	for (size_t i = 0; i < rule->backends_count; i++)
+	for (size_t i = 0; i < rule->backends_count && !rule->has_one_check; i++)
 		if (rule->backends[i].has_check && !strcmp(rule->backends[i].addr, addr))
 			return &rule->backends[i];
 	return NULL;

@@ -254,7 +254,9 @@ struct lb_backend_config {
 	char *addr;
 	char *host;    /* host part without brackets; of a service: lb_config_is_service() */
 	uint16_t port; /* 0: SRV records tell it, or the client does (config/portless.h) */
-	char *name;    /* what people call it; NULL: it has no name */
+	struct lb_addr
+		numeric; /* <addr> as lb_server_addr_parse() reads it; no family: it cannot */
+	char *name;      /* what people call it; NULL: it has no name */
 	bool drain;
 	uint32_t weight; /* 1..256 */
 	bool backup;
@@ -629,7 +631,7 @@ struct lb_rule_config {
 	size_t deny_list_count;
 	char *allow_list_file; /* NULL: none */
 	char *deny_list_file;  /* NULL: none */
-	/* Entries of the two files; only lb_config_load() reads them. */
+	/* Entries of the two files, borrowed from lb_config.list_files. */
 	struct lb_prefixes allow_file;
 	struct lb_prefixes deny_file;
 	bool acl_cut_existing; /* a reload resets flows of clients that it denies */
@@ -644,9 +646,18 @@ struct lb_rule_config {
 	/* A route uses the block of its rule, and so the rule's context. */
 	bool shares_tls, shares_backend_tls;
 	bool takes_only_tls; /* a route whose clients all begin with a ClientHello */
-	/* Two rules with the same pointer are equal and share their memory: see config/reuse.h. */
+	/*
+	 * Two rules with the same pointer share their memory, and are equal but for the entries of
+	 * their list files: see config/reuse.h.
+	 */
 	struct lb_rule_text *text; /* NULL: no other configuration may share this rule */
-	bool is_reused;            /* an earlier load has read and completed it */
+	uint64_t serial;  /* each rule that a load reads gets another one, and its routes have it */
+	bool is_reused;   /* an earlier load has read and completed it */
+	bool is_skipped;  /* it has checked the rule too, which is not in this load's tree */
+	bool reads_files; /* see lb_config_reads_files() */
+	bool has_one_source; /* no backend of the rule or of its routes has a `source` of its own */
+	bool has_one_check;  /* none of these backends has `check` */
+	size_t inherited_bytes; /* about how much its routes have copied of it */
 };
 
 static inline bool lb_config_is_udp(const struct lb_rule_config *rule)

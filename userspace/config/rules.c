@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Completes the rules that the schema has read: computed defaults, and the files they name. */
+/* Completes the rules that the schema has read: computed defaults, and passwords. */
 #include "config/rules.h"
 
 #include <errno.h>
@@ -7,8 +7,7 @@
 #include <string.h>
 
 #include "base/cleanup.h"
-#include "base/file_problem.h"
-#include "base/regular_file.h"
+#include "base/server_addr.h"
 #include "base/unix_addr.h"
 #include "config/probe.h"
 #include "config/protocol.h"
@@ -122,6 +121,36 @@ static void rules_note_unix(struct lb_rule_config *rule)
 			rule->obstacle[path] = LB_WHY_UNIX_SOCKET;
 }
 
+static bool rules_has_source(const struct lb_backend_config *b)
+{
+	return b->source_count || b->source_client;
+}
+
+static bool rules_has_check(const struct lb_backend_config *b)
+{
+	return b->has_check;
+}
+
+static void rules_parse_addresses(struct lb_backend_config *all, size_t count)
+{
+	for (size_t i = 0; i < count; i++)
+		if (lb_server_addr_parse(all[i].addr, &all[i].numeric))
+			all[i].numeric = (struct lb_addr){0};
+}
+
+/* Notes what each later reload would have to find out again. */
+static void rules_summarise(struct lb_rule_config *rule)
+{
+	static uint64_t last_serial;
+
+	rule->serial = __atomic_add_fetch(&last_serial, 1, __ATOMIC_RELAXED);
+	rule->has_one_source = !lb_config_has_backend(rule, rules_has_source);
+	rule->has_one_check = !lb_config_has_backend(rule, rules_has_check);
+	rules_parse_addresses(rule->backends, rule->backends_count);
+	for (size_t i = 0; i < rule->sni_count; i++)
+		rules_parse_addresses(rule->sni[i].backends, rule->sni[i].backends_count);
+}
+
 /* The schema's rows name the paths for TCP. Only the daemon adds a header to datagrams. */
 static void rules_find_obstacles(struct lb_rule_config *rule)
 {
@@ -142,13 +171,14 @@ void lb_config_rules_fill_in(struct lb_config *config, const struct lb_yaml_node
 	for (size_t i = 0; i < config->rules_count; i++) {
 		const struct lb_yaml_node *node = lb_yaml_at(lb_yaml_get(root, "rules"), i);
 		struct lb_rule_config *rule = &config->rules[i];
-		size_t errors = notices->errors;
+		const size_t errors = notices->errors, before = inherited;
 
 		if (rule->is_reused)
 			continue;
 		if (!lb_yaml_get(node, "acceleration"))
 			rule->acceleration = config->acceleration;
 		lb_config_sni_routes_inherit(rule, i, node, &inherited, notices);
+		rule->inherited_bytes = inherited - before;
 		if (notices->errors > errors || notices->out_of_memory)
 			return;
 		/* A UDP rule cannot have SNI routes, which is all there is to say about them. */
@@ -161,85 +191,14 @@ void lb_config_rules_fill_in(struct lb_config *config, const struct lb_yaml_node
 		if (rule->rate_limit.enabled && !rule->rate_limit.rule_burst)
 			rule->rate_limit.rule_burst = rule->rate_limit.rule_connections_per_second;
 		rules_find_obstacles(rule);
+		rules_summarise(rule);
 		for (size_t j = 0; j < rule->sni_count; j++)
 			for (size_t k = 0; k <= rule->sni[j].match_count; k++)
 				rules_cut_dots(lb_route_match_at(&rule->sni[j], k));
 	}
 }
 
-/* --- lists in files --------------------------------------------------------------------------- */
-
-static void rules_complain_file(struct lb_config_notices *notices, size_t rule, const char *key,
-				const char *path, size_t line, const char *text)
-{
-	char where[64];
-
-	snprintf(where, sizeof(where), "rules[%zu].%s", rule, key);
-	if (line)
-		lb_config_notices_add(notices, LB_CONFIG_ERROR, 0, 0, where, "%s:%zu: %s", path,
-				      line, text);
-	else
-		lb_config_notices_add(notices, LB_CONFIG_ERROR, 0, 0, where, "%s: %s", path, text);
-}
-
-static int rules_open_list(FILE **ret, const char *path)
-{
-	LB_AUTO_CLOSE int fd = lb_regular_file_open(path);
-
-	if (fd < 0)
-		return fd;
-	*ret = fdopen(fd, "r");
-	if (!*ret)
-		return -errno;
-	(void)LB_TAKE_FD(fd);
-	return 0;
-}
-
-/* Reads one list file. Returns 0 even when the file has errors, which go to <notices>; -ENOMEM. */
-static int rules_read_list(struct lb_prefixes *ret, const char *path, const char *key, size_t rule,
-			   struct lb_config_notices *notices)
-{
-	LB_AUTO_FCLOSE FILE *in = NULL;
-	char text[256];
-	size_t line = 0;
-	int err;
-
-	if (!path)
-		return 0;
-	err = rules_open_list(&in, path);
-	if (!err)
-		err = lb_prefix_file_read(in, ret, &line, text, sizeof(text));
-	if (err == -ENOMEM)
-		return err;
-	if (err && err != -EINVAL)
-		rules_complain_file(notices, rule, key, path, 0, lb_file_problem(err));
-	else if (err)
-		rules_complain_file(notices, rule, key, path, line, text);
-	return 0;
-}
-
-/*
- * Reads allow_list_file and deny_list_file of all rules. An allow list file without entries is an
- * error: an empty allow list admits every client, and the author wanted to admit none.
- */
-static int rules_read_lists(struct lb_config *config, struct lb_config_notices *notices)
-{
-	for (size_t i = 0; i < config->rules_count; i++) {
-		struct lb_rule_config *r = &config->rules[i];
-		int err = rules_read_list(&r->allow_file, r->allow_list_file, "allow_list_file", i,
-					  notices);
-
-		if (!err)
-			err = rules_read_list(&r->deny_file, r->deny_list_file, "deny_list_file", i,
-					      notices);
-		if (err)
-			return err;
-		if (r->allow_list_file && !notices->errors && !r->allow_file.count)
-			rules_complain_file(notices, i, "allow_list_file", r->allow_list_file, 0,
-					    "has no entry: leave the key out to allow all clients");
-	}
-	return notices->errors ? -EINVAL : 0;
-}
+/* --- passwords in files ----------------------------------------------------------------------- */
 
 static void rules_read_password(void *arg, struct lb_rule_config *part, size_t index,
 				const struct lb_yaml_node *node, struct lb_config_notices *notices)
@@ -256,8 +215,8 @@ static void rules_read_password(void *arg, struct lb_rule_config *part, size_t i
 			      part->health_check.password_file, problem);
 }
 
-static int rules_read_passwords(struct lb_config *config, const struct lb_yaml_node *root,
-				struct lb_config_notices *notices)
+int lb_config_rules_read_passwords(struct lb_config *config, const struct lb_yaml_node *root,
+				   struct lb_config_notices *notices)
 {
 	struct lb_rule_config *sni_route = config->sni_routes;
 
@@ -278,14 +237,6 @@ static int rules_read_passwords(struct lb_config *config, const struct lb_yaml_n
 	return notices->errors ? -EINVAL : 0;
 }
 
-int lb_config_rules_read_files(struct lb_config *config, const struct lb_yaml_node *root,
-			       struct lb_config_notices *notices)
-{
-	int r = rules_read_lists(config, notices);
-
-	return r ? r : rules_read_passwords(config, root, notices);
-}
-
 static void rules_free_own_dated(void *arg, const struct lb_own_check *own)
 {
 	lb_dated_files_fini(&own->backend->check.tls_settings.dated);
@@ -303,8 +254,6 @@ void lb_config_rules_free(struct lb_config *config)
 	for (size_t i = 0; i < config->rules_count; i++) {
 		struct lb_rule_config *rule = &config->rules[i], part;
 
-		lb_prefixes_free(&rule->allow_file);
-		lb_prefixes_free(&rule->deny_file);
 		lb_dated_files_fini(&rule->tls.dated);
 		lb_dated_files_fini(&rule->backend_tls.dated);
 		rules_free_checks(rule);

@@ -9,9 +9,9 @@
 void lb_config_rules_fill_in(struct lb_config *config, const struct lb_yaml_node *root,
 			     struct lb_config_notices *notices);
 
-/* Reads access lists and passwords. Returns 0; -EINVAL with errors in <notices>; -ENOMEM. */
-int lb_config_rules_read_files(struct lb_config *config, const struct lb_yaml_node *root,
-			       struct lb_config_notices *notices);
+/* Reads each `password_file`. Returns 0; -EINVAL with errors in <notices>; -ENOMEM. */
+int lb_config_rules_read_passwords(struct lb_config *config, const struct lb_yaml_node *root,
+				   struct lb_config_notices *notices);
 
 /* Frees what the rules have gained beside the schema's fields. */
 void lb_config_rules_free(struct lb_config *config);

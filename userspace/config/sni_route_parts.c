@@ -143,6 +143,8 @@ void lb_config_each_part(struct lb_rule_config *rule, size_t index, const struct
 	struct verdicts v = {};
 	bool serves = rule->backends_count || !rule->sni_count;
 
+	if (rule->is_skipped)
+		return;
 	fn(arg, rule, index, node, &v.said);
 	for (size_t i = 0; i < rule->sni_count; i++) {
 		LB_AUTO(lb_config_notices_fini) struct lb_config_notices own = {0};

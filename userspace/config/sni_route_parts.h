@@ -22,6 +22,7 @@ typedef void (*lb_config_part_fn)(void *arg, struct lb_rule_config *part, size_t
  * Calls <fn> for each part of <rule>, first for the rule itself. What <fn> changes in the settings
  * of a route is kept. Its messages get the route's path. A message about an inherited key is given
  * once, and one that begins with "does nothing" only if that is so for all parts with the key.
+ * A rule that the load has skipped (config/reuse.h) has no parts.
  */
 void lb_config_each_part(struct lb_rule_config *rule, size_t index, const struct lb_yaml_node *node,
 			 struct lb_config_notices *notices, lb_config_part_fn fn, void *arg);

@@ -15,6 +15,8 @@ struct lb_source_config lb_config_source(const struct lb_rule_config *rule,
 
 bool lb_config_rule_has_source_client(const struct lb_rule_config *rule)
 {
+	if (rule->has_one_source)
+		return rule->backends_count && rule->source_client;
 	for (size_t i = 0; i < rule->backends_count; i++)
 		if (lb_config_source(rule, &rule->backends[i]).client)
 			return true;

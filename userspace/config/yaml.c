@@ -48,9 +48,8 @@ struct parser {
 	size_t anchors_count;
 	/* A character's number and the offset of its first byte, for tree_find_char(). */
 	size_t char_number, char_offset;
-	bool plays;                  /* the events come from the tape, and <yaml> is not in use */
-	size_t played;               /* offset of the next event on that tape */
-	struct lb_yaml_tape *record; /* gets the events of <yaml>; may be NULL */
+	yaml_mark_t end; /* behind the last character that an event has had */
+	uint32_t ties;   /* see lb_yaml_node.is_tied */
 	const struct lb_yaml_options *options;
 	struct lb_yaml_error *error;
 };
@@ -128,80 +127,15 @@ static void tree_get_properties(const yaml_event_t *event, const char **anchor, 
 	}
 }
 
-static uint32_t tree_size_of(const char *text)
-{
-	return text ? (uint32_t)strlen(text) + 1 : 0;
-}
-
-static int tree_record_event(struct lb_yaml_tape *tape, const yaml_event_t *event)
-{
-	struct lb_yaml_event e = {.head = {.type = (uint16_t)event->type,
-					   .line = (uint32_t)event->start_mark.line,
-					   .column = (uint32_t)event->start_mark.column,
-					   .start = (uint32_t)event->start_mark.index,
-					   .end = (uint32_t)event->end_mark.index}};
-	const char *anchor, *tag;
-
-	tree_get_properties(event, &anchor, &tag);
-	if (event->type == YAML_ALIAS_EVENT)
-		anchor = (const char *)event->data.alias.anchor;
-	e.texts[LB_YAML_EVENT_ANCHOR] = (char *)anchor;
-	e.head.sizes[LB_YAML_EVENT_ANCHOR] = tree_size_of(anchor);
-	e.texts[LB_YAML_EVENT_TAG] = (char *)tag;
-	e.head.sizes[LB_YAML_EVENT_TAG] = tree_size_of(tag);
-	if (event->type == YAML_SCALAR_EVENT) {
-		e.head.style = (uint16_t)event->data.scalar.style;
-		e.texts[LB_YAML_EVENT_VALUE] = (char *)event->data.scalar.value;
-		e.head.sizes[LB_YAML_EVENT_VALUE] = (uint32_t)event->data.scalar.length + 1;
-	}
-	return lb_yaml_tape_record(tape, &e);
-}
-
-/* A tape is kept only if its text has no error, and no list or mapping may have a tag. */
-static void tree_play_event(struct parser *p, yaml_event_t *event)
-{
-	const struct lb_yaml_event e = lb_yaml_tape_play(p->options->tape, &p->played);
-	yaml_char_t *anchor = (yaml_char_t *)e.texts[LB_YAML_EVENT_ANCHOR];
-
-	*event = (yaml_event_t){.type = e.head.type,
-				.start_mark = {e.head.start, e.head.line, e.head.column},
-				.end_mark.index = e.head.end};
-	if (event->type == YAML_SCALAR_EVENT) {
-		event->data.scalar.anchor = anchor;
-		event->data.scalar.tag = (yaml_char_t *)e.texts[LB_YAML_EVENT_TAG];
-		event->data.scalar.value = (yaml_char_t *)e.texts[LB_YAML_EVENT_VALUE];
-		event->data.scalar.length = e.head.sizes[LB_YAML_EVENT_VALUE] - 1;
-		event->data.scalar.style = e.head.style;
-	} else if (event->type == YAML_SEQUENCE_START_EVENT) {
-		event->data.sequence_start.anchor = anchor;
-	} else if (event->type == YAML_MAPPING_START_EVENT) {
-		event->data.mapping_start.anchor = anchor;
-	} else if (event->type == YAML_ALIAS_EVENT) {
-		event->data.alias.anchor = anchor;
-	}
-}
-
-static void tree_drop_event(const struct parser *p, yaml_event_t *event)
-{
-	if (!p->plays)
-		yaml_event_delete(event);
-}
-
-/* After a success, the caller ends with tree_drop_event(). */
+/* After a success, the caller ends with yaml_event_delete(). */
 static int tree_next_event(struct parser *p, yaml_event_t *event)
 {
-	int r;
-
-	if (p->plays) {
-		tree_play_event(p, event);
-		return 0;
-	}
 	if (!yaml_parser_parse(&p->yaml, event))
 		return tree_fail_in_libyaml(p);
-	r = p->record ? tree_record_event(p->record, event) : 0;
-	if (r)
-		yaml_event_delete(event);
-	return r;
+	/* The end of a block has no characters, and lies at what follows it. */
+	if (event->end_mark.index > event->start_mark.index)
+		p->end = event->end_mark;
+	return 0;
 }
 
 /* --- nodes ------------------------------------------------------------------------------------ */
@@ -277,6 +211,7 @@ static int tree_remember_anchor(struct parser *p, yaml_mark_t mark, const char *
 	if (!a->name)
 		return -ENOMEM;
 	a->node = node;
+	node->is_tied = true;
 	p->anchors_count++;
 	return 0;
 }
@@ -507,7 +442,7 @@ static int tree_parse_sequence(struct parser *p, struct lb_yaml_node *node, uint
 		if (r)
 			return r;
 		if (event.type == YAML_SEQUENCE_END_EVENT) {
-			tree_drop_event(p, &event);
+			yaml_event_delete(&event);
 			return 0;
 		}
 		r = tree_parse_node(p, &event, depth + 1, &child);
@@ -631,7 +566,7 @@ static int tree_parse_pair(struct parser *p, uint32_t depth, yaml_mark_t *mark,
 	if (r)
 		return r;
 	if (event.type == YAML_MAPPING_END_EVENT) {
-		tree_drop_event(p, &event);
+		yaml_event_delete(&event);
 		*key = NULL;
 		return 0;
 	}
@@ -666,6 +601,7 @@ static int tree_parse_mapping(struct parser *p, struct lb_yaml_node *node, uint3
 				    "`<<: [*first, *second]`, where the first wins",
 				    merge_mark.line + 1);
 		if (tree_is_merge(key)) {
+			p->ties++;
 			merged = value;
 			merge_mark = mark;
 			continue;
@@ -682,6 +618,7 @@ static int tree_parse_collection(struct parser *p, const yaml_event_t *event, ui
 				 struct lb_yaml_node **ret)
 {
 	bool mapping = event->type == YAML_MAPPING_START_EVENT;
+	const uint32_t ties = p->ties;
 	struct lb_yaml_node *node;
 	int r;
 
@@ -692,6 +629,9 @@ static int tree_parse_collection(struct parser *p, const yaml_event_t *event, ui
 			    : tree_parse_sequence(p, node, depth);
 	if (r)
 		return r;
+	node->end_line = (uint32_t)p->end.line + 1;
+	node->end_column = (uint32_t)p->end.column + 1;
+	node->is_tied = p->ties != ties;
 	*ret = node;
 	return 0;
 }
@@ -721,9 +661,10 @@ static int tree_parse_node(struct parser *p, yaml_event_t *event, uint32_t depth
 		r = tree_parse_scalar(p, event, &node);
 	else
 		r = tree_parse_collection(p, event, depth, &node);
+	p->ties += anchor || tag || event->type == YAML_ALIAS_EVENT;
 	if (!r && anchor)
 		r = tree_remember_anchor(p, event->start_mark, anchor, node);
-	tree_drop_event(p, event);
+	yaml_event_delete(event);
 	if (r)
 		return r;
 	*ret = node;
@@ -741,7 +682,7 @@ static int tree_expect_event(struct parser *p, yaml_event_type_t type, const cha
 		return r;
 	if (event.type != type)
 		r = fail(p, event.start_mark, "%s", problem);
-	tree_drop_event(p, &event);
+	yaml_event_delete(&event);
 	return r;
 }
 
@@ -771,7 +712,7 @@ static int tree_parse_rest(struct parser *p)
 		else if (!ended && event.type != YAML_DOCUMENT_END_EVENT &&
 			 !tree_is_nothing(&event))
 			r = fail(p, begin, "a second document: the file must hold exactly one");
-		tree_drop_event(p, &event);
+		yaml_event_delete(&event);
 	}
 	return r;
 }
@@ -791,7 +732,7 @@ static int tree_parse_stream(struct parser *p, struct lb_yaml_node **ret)
 		return r;
 	mark = event.start_mark;
 	empty = event.type != YAML_DOCUMENT_START_EVENT;
-	tree_drop_event(p, &event);
+	yaml_event_delete(&event);
 	if (empty)
 		return p->options->may_be_empty ? tree_new_node(p, mark, LB_YAML_MAPPING, ret)
 						: fail(p, mark, "the file is empty");
@@ -802,9 +743,7 @@ static int tree_parse_stream(struct parser *p, struct lb_yaml_node **ret)
 	r = tree_parse_node(p, &event, 0, &root);
 	if (!r && empty)
 		r = tree_new_node(p, mark, LB_YAML_MAPPING, &root);
-	/* No limit counts the empty documents that may follow, so they are left off the tape. */
-	p->record = NULL;
-	if (!r && !p->plays)
+	if (!r)
 		r = tree_parse_rest(p);
 	if (r)
 		return r;
@@ -859,8 +798,7 @@ static int tree_parse(struct parser *p, struct lb_yaml **ret)
 	if (nul)
 		return fail(p, tree_mark_of_offset(p, (size_t)(nul - p->data)),
 			    "not text: a NUL byte");
-	if (!p->plays)
-		yaml_parser_set_input_string(&p->yaml, (const unsigned char *)p->data, p->size);
+	yaml_parser_set_input_string(&p->yaml, (const unsigned char *)p->data, p->size);
 	r = tree_check_directives(p);
 	if (!r)
 		r = tree_parse_stream(p, &root);
@@ -869,7 +807,11 @@ static int tree_parse(struct parser *p, struct lb_yaml **ret)
 	doc = malloc(sizeof(*doc));
 	if (!doc)
 		return -ENOMEM;
-	*doc = (struct lb_yaml){.root = root, .all = p->doc.all, .chunks = p->doc.chunks};
+	*doc = (struct lb_yaml){.root = root,
+				.all = p->doc.all,
+				.chunks = p->doc.chunks,
+				.parsed = p->total,
+				.parsed_bytes = p->text_bytes};
 	p->doc.all = NULL;
 	p->doc.chunks = NULL;
 	*ret = doc;
@@ -884,9 +826,7 @@ int lb_yaml_parse(struct lb_yaml **ret, const char *data, size_t size,
 
 	if (!p)
 		return -ENOMEM;
-	p->plays = options->tape && options->tape->bytes;
-	p->record = options->tape;
-	if (!p->plays && !yaml_parser_initialize(&p->yaml)) {
+	if (!yaml_parser_initialize(&p->yaml)) {
 		free(p);
 		return -ENOMEM;
 	}
@@ -897,10 +837,7 @@ int lb_yaml_parse(struct lb_yaml **ret, const char *data, size_t size,
 	p->options = options;
 	p->error = error;
 	r = tree_parse(p, ret);
-	if (!p->plays)
-		yaml_parser_delete(&p->yaml);
-	if (r && options->tape)
-		lb_yaml_tape_fini(options->tape);
+	yaml_parser_delete(&p->yaml);
 	for (size_t i = 0; i < p->anchors_count; i++)
 		free(p->anchors[i].name);
 	tree_free_nodes(&p->doc);

@@ -17,8 +17,6 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "config/yaml_tape.h"
-
 #define LB_YAML_BYTES_MAX   (8u * 1024 * 1024)
 #define LB_YAML_TEXT_MAX    (32u * 1024 * 1024)
 #define LB_YAML_NODES_MAX   262144u
@@ -66,6 +64,13 @@ struct lb_yaml_node {
 	struct lb_yaml_node **keys;
 	size_t count;
 
+	/* Sequence or mapping: the position behind its last character. */
+	uint32_t end_line, end_column;
+	/* Sequence or mapping: it has an anchor, an alias, a tag or a merge key, at any depth. */
+	bool is_tied;
+	/* The caller has put this empty mapping in place of a text that it knows; NULL: it has not. */
+	const void *known;
+
 	struct lb_yaml_node *next; /* in the list lb_yaml.all */
 
 	/* Set by yaml.c alone: size and height of the subtree with aliases written out (I1). */
@@ -78,6 +83,8 @@ struct lb_yaml {
 	struct lb_yaml_node *root;    /* never NULL */
 	struct lb_yaml_node *all;     /* every node once */
 	struct lb_yaml_chunk *chunks; /* the memory of the nodes */
+	/* What lb_yaml_parse() has counted against the limits of I1. */
+	uint32_t parsed, parsed_bytes;
 };
 
 struct lb_yaml_error {
@@ -95,11 +102,6 @@ struct lb_yaml_options {
 	 */
 	int (*expand)(void *arg, struct lb_yaml_node *node);
 	void *arg;
-	/*
-	 * An empty tape gets the events of the text, and is empty again after a failure. Any other
-	 * tape must have been recorded from the same text, and is played instead. NULL: no tape.
-	 */
-	struct lb_yaml_tape *tape;
 };
 
 /*

@@ -417,8 +417,8 @@ static void difference_walk_list_file(struct walk *w, const char *key,
 {
 	char before[48], after[48];
 
-	if (was->count == is->count &&
-	    (!was->count || !memcmp(was->all, is->all, was->count * sizeof(*was->all))))
+	if (was->count == is->count && (was->all == is->all || !was->count ||
+					!memcmp(was->all, is->all, was->count * sizeof(*was->all))))
 		return;
 	snprintf(before, sizeof(before), "%zu %s", was->count,
 		 lb_plural(was->count, "entry", "entries"));
@@ -436,10 +436,9 @@ bool lb_difference_has_new_password(const struct lb_rule_config *was,
 	return before && after && strcmp(before, after) != 0;
 }
 
-/* See config/reuse.h. */
-static bool difference_is_shared(const struct lb_rule_config *a, const struct lb_rule_config *b)
+bool lb_difference_is_shared(const struct lb_rule_config *a, const struct lb_rule_config *b)
 {
-	return a->text && a->text == b->text;
+	return a->text && a->text == b->text && a->written == b->written;
 }
 
 static void difference_walk_rule(struct walk *w, const struct lb_outline *rule)
@@ -447,7 +446,8 @@ static void difference_walk_rule(struct walk *w, const struct lb_outline *rule)
 	const struct lb_rule_config *was = rule->same->config, *is = rule->config;
 	const struct lb_schema_block *block = &lb_schema_rule;
 
-	if (difference_is_shared(was, is))
+	if (lb_difference_is_shared(was, is) && was->allow_file.serial == is->allow_file.serial &&
+	    was->deny_file.serial == is->deny_file.serial)
 		return;
 	w->kind = LB_DIFFERENCE_CHANGED;
 	w->rule = is->name;
@@ -503,13 +503,13 @@ static void difference_report_removed(struct walk *w, const struct lb_rule_confi
 bool lb_difference_is_same(const struct lb_rule_config *a, const struct lb_rule_config *b,
 			   const char *key)
 {
-	return difference_is_shared(a, b) ||
+	return lb_difference_is_shared(a, b) ||
 	       lb_schema_is_key_equal(lb_schema_find(&lb_schema_rule, key), a, b);
 }
 
 bool lb_difference_is_same_rule(const struct lb_rule_config *a, const struct lb_rule_config *b)
 {
-	if (difference_is_shared(a, b))
+	if (lb_difference_is_shared(a, b))
 		return true;
 	if (!lb_schema_is_equal(&lb_schema_rule, a, b))
 		return false;

@@ -57,4 +57,7 @@ bool lb_difference_is_same(const struct lb_rule_config *a, const struct lb_rule_
 bool lb_difference_has_new_password(const struct lb_rule_config *was,
 				    const struct lb_rule_config *is);
 
+/* Whether two rules or routes share their memory (config/reuse.h), and so have the same keys. */
+bool lb_difference_is_shared(const struct lb_rule_config *a, const struct lb_rule_config *b);
+
 #endif

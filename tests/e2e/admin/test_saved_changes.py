@@ -154,11 +154,13 @@ def test_changes_shows_the_difference_and_revert_ends_it(net, daemon, servers):
         assert not state_file(d).exists()
 
 
-def test_a_refused_revert_changes_nothing(net, daemon, servers, folder):
-    (folder / "denied").write_text("192.0.2.1\n")
-    with daemon(config(in_file(servers), deny_list_file=str(folder / "denied"))) as d:
+def test_a_refused_revert_changes_nothing(net, daemon, servers):
+    """The removed backend cannot return, because this host lacks its source address."""
+    *others, grey = in_file(servers)
+    with daemon(config(in_file(servers))) as d:
         change_everything(d, servers)
-        (folder / "denied").write_text("half a li")
+        d.configure(config([*others, {**grey, "source": "192.0.2.77"}]))
+        d.ctl("reload")
         assert "the backends stay as they were" in d.ctl("revert", code=1)["error"]
         assert_all_changed(net, d)
 

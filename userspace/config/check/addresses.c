@@ -14,7 +14,6 @@
 
 #include "base/cleanup.h"
 #include "base/hash.h"
-#include "base/server_addr.h"
 #include "config/check/check.h"
 #include "config/listen.h"
 #include "config/portless.h"
@@ -22,7 +21,9 @@
 
 #define PORTS     65536
 #define KEY_BYTES 96
-#define NONE      UINT32_MAX
+#define NONE      0
+
+_Static_assert(LB_LISTEN_ALL_MAX < UINT16_MAX, "the indexes have 16 bits");
 
 enum visit {
 	NOT_SEEN = 0,
@@ -34,16 +35,16 @@ struct check {
 	const struct lb_config *config;
 	const struct lb_yaml_node *rules;
 	struct lb_config_notices *notices;
-	/* Where rules listen. The numbers below are indexes of <all>. */
+	/* Where rules listen. The numbers below are indexes of <all>, from 1. */
 	struct listener {
 		struct lb_addr addr;
 		uint32_t rule;
 		uint32_t next;       /* the next listener with the same port, or NONE */
 		uint32_t next_alike; /* the same for addresses_bucket_of() */
 	} * all;
-	uint32_t count;
-	uint32_t *first;       /* [port] -> the last entered listener with this port, or NONE */
-	uint32_t *first_alike; /* the same by addresses_bucket_of(), without those that collide */
+	uint16_t count;
+	uint16_t *first;       /* [port] -> the last entered listener with this port, or NONE */
+	uint16_t *first_alike; /* the same by addresses_bucket_of(), without those that collide */
 	unsigned char *visits; /* for each rule, how far the search for loops is: enum visit */
 };
 
@@ -58,10 +59,10 @@ struct target {
 static struct target addresses_target_of(const struct lb_rule_config *rule,
 					 const struct lb_backend_config *backend)
 {
-	struct target t = {.port = backend->port};
+	struct target t = {.port = backend->port, .addr = backend->numeric};
 
-	t.localhost = strcasecmp(backend->host, "localhost") == 0;
-	t.known = t.localhost || lb_server_addr_parse(backend->addr, &t.addr) == 0;
+	t.localhost = !t.addr.sa.sa_family && strcasecmp(backend->host, "localhost") == 0;
+	t.known = t.localhost || t.addr.sa.sa_family;
 	if (t.known && !t.localhost)
 		lb_addr_unmap(&t.addr);
 	/* One port stands for all. Flows find a loop at another port themselves. */
@@ -113,7 +114,7 @@ static bool addresses_reaches(const struct target *t, const struct lb_addr *list
 static void addresses_complain_listen(struct check *c, uint32_t rule, const struct lb_addr *listen,
 				      const char *text, const char *name)
 {
-	const struct lb_yaml_node *where = lb_yaml_get(lb_yaml_at(c->rules, rule), "listen");
+	const struct lb_yaml_node *where = lb_config_listen_node(c->rules, rule);
 	char key[KEY_BYTES], addr[LB_ADDR_STR_MAX];
 
 	snprintf(key, sizeof(key), "rules[%u].listen", rule);
@@ -139,8 +140,9 @@ static bool addresses_collide(const struct check *c, uint32_t rule, const struct
 /* Compares an address of <rule> with those that are in the index, then adds it to the index. */
 static void addresses_check_address(struct check *c, uint32_t rule, const struct lb_addr *listen)
 {
-	uint32_t *first = &c->first[lb_addr_port(listen)];
-	uint32_t *alike = &c->first_alike[addresses_bucket_of(listen)], i;
+	uint16_t *first = &c->first[lb_addr_port(listen)];
+	uint16_t *alike = &c->first_alike[addresses_bucket_of(listen)];
+	uint32_t i;
 
 	for (i = *first; i != NONE; i = c->all[i].next) {
 		if (!addresses_collide(c, rule, listen, &c->all[i]))
@@ -160,10 +162,10 @@ static void addresses_check_address(struct check *c, uint32_t rule, const struct
 	    lb_addr_overlap(listen, &c->config->cluster.bind_addr))
 		addresses_complain_listen(c, rule, listen, "cluster.bind_addr",
 					  "; move one of them");
-	c->all[c->count] = (struct listener){*listen, rule, *first, *alike};
+	c->all[++c->count] = (struct listener){*listen, rule, *first, *alike};
 	if (i == NONE)
 		*alike = c->count;
-	*first = c->count++;
+	*first = c->count;
 }
 
 /* A list of backends: that of a rule, or that of one of its SNI routes. */
@@ -188,6 +190,7 @@ static void addresses_complain_backend(struct check *c, enum lb_config_severity 
 		snprintf(sni, sizeof(sni), "%s[%zu].", list, origin.sni);
 	}
 	where = lb_yaml_at(lb_yaml_get(home, "backends"), index);
+	where = where ?: c->rules; /* a skipped rule has no nodes */
 	snprintf(key, sizeof(key), "rules[%u].%sbackends[%zu]", origin.rule, sni, index);
 	lb_config_notices_add(c->notices, severity, where->line, where->column, key, "%s%s", text,
 			      name);
@@ -293,8 +296,8 @@ static void addresses_check_syslog(const char *path, const struct lb_yaml_node *
 int lb_config_check_addresses(const struct lb_config *config, const struct lb_yaml_node *root,
 			      struct lb_config_notices *notices)
 {
-	LB_AUTO_FREE uint32_t *first = malloc(sizeof(*first) * PORTS * 2);
-	LB_AUTO_FREE struct listener *all = calloc(LB_LISTEN_ALL_MAX, sizeof(*all));
+	LB_AUTO_FREE uint16_t *first = calloc(PORTS, 2 * sizeof(*first));
+	LB_AUTO_FREE struct listener *all = calloc(LB_LISTEN_ALL_MAX + 1, sizeof(*all));
 	LB_AUTO_FREE unsigned char *visits = calloc(config->rules_count + 1, 1);
 	struct check c = {
 		.config = config,
@@ -309,7 +312,6 @@ int lb_config_check_addresses(const struct lb_config *config, const struct lb_ya
 		return -ENOMEM;
 	addresses_check_syslog(config->access_log.path, root, notices);
 	c.first_alike = first + PORTS;
-	memset(first, 0xff, sizeof(*first) * PORTS * 2);
 	for (uint32_t i = 0; i < config->rules_count; i++)
 		for (size_t j = 0; j < config->rules[i].addresses_count; j++)
 			addresses_check_address(&c, i, &config->rules[i].addresses[j]);

@@ -15,8 +15,9 @@
 
 /* A rule or route with backends. */
 struct member {
-	char path[64];
-	const char *rule_name;
+	const struct lb_rule_config *rule;
+	size_t index; /* of <rule> */
+	size_t part;  /* 0: the rule itself; else the number of its route, from 1 */
 	const struct lb_yaml_node *node, *rule_node;
 	struct lb_sticky_config sticky;
 	enum lb_hash_by hash_by;
@@ -91,12 +92,16 @@ static void affinity_report(const struct check *c, enum lb_config_severity sever
 {
 	const struct member *m = &c->members[c->count];
 	const struct lb_yaml_node *where =
-		affinity_key_of(m, m->sticky.table ? "sticky" : key) ?: m->node;
+		affinity_key_of(m, m->sticky.table ? "sticky" : key) ?: m->node ?: m->rule_node;
 	char path[96];
 
-	snprintf(path, sizeof(path), "%s.%s", m->path, key);
+	if (m->part)
+		snprintf(path, sizeof(path), "rules[%zu].%s[%zu].%s", m->index,
+			 lb_config_routes_key(m->rule), m->part - 1, key);
+	else
+		snprintf(path, sizeof(path), "rules[%zu].%s", m->index, key);
 	lb_config_notices_add(c->notices, severity, where->line, where->column, path, "%s%s%s",
-			      text, other ? other->rule_name : "", rest);
+			      text, other ? other->rule->name : "", rest);
 }
 
 /* Returns the end of a message about the first setting of a table that differs, or NULL. */
@@ -180,11 +185,9 @@ static int affinity_add_rule(struct check *c, const struct lb_rule_config *rule,
 		struct member *m = &c->members[c->count];
 		struct lb_rule_config route;
 
-		*m = (struct member){.rule_name = rule->name, .node = node, .rule_node = node};
-		snprintf(m->path, sizeof(m->path), "rules[%zu]", index);
+		*m = (struct member){
+			.rule = rule, .index = index, .part = i, .node = node, .rule_node = node};
 		if (i) {
-			snprintf(m->path, sizeof(m->path), "rules[%zu].%s[%zu]", index,
-				 lb_config_routes_key(rule), i - 1);
 			m->node = lb_yaml_at(lb_yaml_get(node, lb_config_routes_key(rule)), i - 1);
 			lb_config_sni_route_as_rule(&route, rule, &rule->sni[i - 1]);
 		}

@@ -272,6 +272,8 @@ int lb_config_check(const struct lb_config *config, const struct lb_yaml_node *r
 					    lb_yaml_at(lb_yaml_get(root, "rules"), i)};
 
 		check_name(&c, &names, rule);
+		if (rule.config->is_skipped)
+			continue;
 		check_access_lists(&c, rule);
 		lb_config_each_part(&config->rules[i], i, rule.node, notices, check_part, &c);
 	}

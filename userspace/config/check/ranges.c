@@ -83,8 +83,7 @@ void lb_config_check_ranges(const struct lb_config *config, const struct lb_yaml
 			if (lb_config_listen_is_wide(&config->rules[r], i) &&
 			    ++count <= LB_LISTEN_WIDE_MAX)
 				ranges_compare(config, r, &config->rules[r].listen_on[i],
-					       lb_yaml_get(lb_yaml_at(rules, r), "listen"),
-					       notices);
+					       lb_config_listen_node(rules, r), notices);
 	if (count > LB_LISTEN_WIDE_MAX)
 		lb_config_notices_add(notices, LB_CONFIG_ERROR, rules->line, rules->column, "rules",
 				      "%zu ranges in rules with more than %u ports: at most %u",

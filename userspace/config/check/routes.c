@@ -57,7 +57,7 @@ static void routes_complain_at(struct check *c, enum lb_config_severity severity
 	}
 	where = item == NO_ITEM ? lb_yaml_get_key(home, key)
 				: lb_yaml_at(lb_yaml_get(home, key), item);
-	where = where ? where : home;
+	where = where ?: home ?: c->rules; /* a skipped rule has no nodes */
 	if (item != NO_ITEM)
 		snprintf(index, sizeof(index), "[%zu]", item);
 	snprintf(path, sizeof(path), "rules[%zu].%s[%zu].%s%s%s", at.rule, list, at.route, match,
@@ -430,6 +430,8 @@ int lb_config_check_routes(const struct lb_config *config, const struct lb_yaml_
 
 	for (size_t i = 0; i < config->rules_count && !err; i++) {
 		count += config->rules[i].sni_count;
+		if (config->rules[i].is_skipped)
+			continue;
 		for (size_t j = 0; j < config->rules[i].sni_count; j++)
 			routes_check_route(&c, (struct place){.rule = i, .route = j});
 		routes_check_without_tls(&c, i);
@@ -443,5 +445,5 @@ int lb_config_check_routes(const struct lb_config *config, const struct lb_yaml_
 		lb_config_notices_add(notices, LB_CONFIG_ERROR, c.rules->line, c.rules->column,
 				      "rules", "expected at most %u rules and routes, found %zu",
 				      RULES_MAX, count);
-	return err ? err : routes_check_titles(&c, count);
+	return err || count == config->rules_count ? err : routes_check_titles(&c, count);
 }

@@ -10,6 +10,7 @@
 #include <strings.h>
 
 #include "base/cleanup.h"
+#include "base/pages.h"
 #include "config/schema/schema.h"
 #include "config/secrets.h"
 
@@ -315,6 +316,7 @@ static void read_list(struct reader *r, const struct lb_schema_key *key,
 		r->err = -ENOMEM;
 		return;
 	}
+	lb_pages_fill(items, count * key->item_size);
 	memcpy(read_at(base, key->offset), &items, sizeof(items));
 
 	for (size_t i = 0; i < count && !r->err; i++) {
