@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* See cuts.h. Most reloads threaten no flow, and then none is visited. */
 #include "service/cuts.h"
+#include "service/acl_share.h"
 
 #include <errno.h>
 #include <string.h>
@@ -146,10 +147,11 @@ static int cuts_prepare(struct forecast *all, const struct lb_service *s,
 
 	fate->was = was;
 	fate->is = was->same ? was->same->config : NULL;
-	if (next && !was->of && next->config->acl_cut_existing)
-		err = lb_admission_build_acl(&fate->acl, next->config);
+	if (next && !was->of && next->config->acl_cut_existing &&
+	    !(was->same && lb_acl_share_is_same(was->config, next->config)))
+		err = lb_acl_share_get(&fate->acl, next->config);
 	if (fate->acl && in_force && lb_acl_equal(fate->acl, in_force))
-		lb_acl_free(&fate->acl);
+		lb_acl_share_put(&fate->acl);
 	fate->has_changed = all->fates[(was->of ?: was)->index].acl ||
 			    (fate->is ? cuts_threatens(was->config, fate->is)
 				      : was->udp || lb_outline_ends(was));
@@ -217,7 +219,7 @@ static int cuts_tell_all(const struct forecast *all, const struct lb_service *s,
 static void cuts_fini(struct forecast *all)
 {
 	for (size_t i = 0; all->fates && i < all->count; i++)
-		lb_acl_free(&all->fates[i].acl);
+		lb_acl_share_put(&all->fates[i].acl);
 	free(all->fates);
 }
 

@@ -40,6 +40,7 @@ struct lb_acl {
 	struct lb_acl_v4_node *v4;
 	struct lb_acl_v6_node *v6;
 	uint32_t v4_count, v6_count;
+	uint64_t serial;
 };
 
 /* --- lists to changes ------------------------------------------------------------------------- */
@@ -278,11 +279,13 @@ static int acl_add_family(struct lb_acl *acl, const struct lb_prefix *allow, siz
 int lb_acl_new(struct lb_acl **ret, const struct lb_prefix *allow, size_t allow_count,
 	       const struct lb_prefix *deny, size_t deny_count)
 {
+	static uint64_t last_serial;
 	LB_AUTO(lb_acl_free) struct lb_acl *acl = calloc(1, sizeof(*acl));
 	int err;
 
 	if (!acl)
 		return -ENOMEM;
+	acl->serial = __atomic_add_fetch(&last_serial, 1, __ATOMIC_RELAXED);
 	err = acl_add_family(acl, allow, allow_count, deny, deny_count, AF_INET);
 	if (!err)
 		err = acl_add_family(acl, allow, allow_count, deny, deny_count, AF_INET6);
@@ -311,6 +314,11 @@ bool lb_acl_equal(const struct lb_acl *a, const struct lb_acl *b)
 	return a->v4_count == b->v4_count && a->v6_count == b->v6_count &&
 	       !memcmp(a->v4, b->v4, a->v4_count * sizeof(*a->v4)) &&
 	       !memcmp(a->v6, b->v6, a->v6_count * sizeof(*a->v6));
+}
+
+uint64_t lb_acl_serial(const struct lb_acl *acl)
+{
+	return acl ? acl->serial : 0;
 }
 
 const struct lb_acl_v4_node *lb_acl_v4_nodes(const struct lb_acl *acl, uint32_t *count)

@@ -29,6 +29,9 @@ void lb_acl_free(struct lb_acl **acl);
 /* Whether <a> and <b> give the same answer for every address. */
 bool lb_acl_equal(const struct lb_acl *a, const struct lb_acl *b);
 
+/* A number that no other lists of this process have had, unlike their address. 0 for NULL. */
+uint64_t lb_acl_serial(const struct lb_acl *acl);
+
 /* Whether <client> is allowed. An IPv4-mapped IPv6 address counts as IPv4. */
 bool lb_acl_allows(const struct lb_acl *acl, const struct lb_addr *client);
 

@@ -18,6 +18,7 @@
 #include "rule/limits/client_connection_limit.h"
 #include "rule/limits/rate_limit.h"
 #include "rule/limits/rule_limit.h"
+#include "service/acl_share.h"
 #include "service/addresses.h"
 #include "service/admission_log.h"
 #include "service/bans.h"
@@ -46,45 +47,9 @@ struct lb_admission_service {
 
 /* --- a rule's lists and rates ----------------------------------------------------------------- */
 
-static bool admission_has_lists(const struct lb_rule_config *c)
-{
-	return c->allow_list_count || c->deny_list_count || c->allow_file.count ||
-	       c->deny_file.count;
-}
-
-/* Joins the two parts of a list. Returns 0 with *ret to be freed, or -ENOMEM. */
-static int admission_join(struct lb_prefixes *ret, const struct lb_prefix *list, size_t count,
-			  const struct lb_prefixes *file)
-{
-	ret->count = count + file->count;
-	ret->all = calloc(ret->count + 1, sizeof(*ret->all));
-	if (!ret->all)
-		return -ENOMEM;
-	if (count)
-		memcpy(ret->all, list, count * sizeof(*list));
-	if (file->count)
-		memcpy(ret->all + count, file->all, file->count * sizeof(*list));
-	return 0;
-}
-
-int lb_admission_build_acl(struct lb_acl **ret, const struct lb_rule_config *c)
-{
-	LB_AUTO(lb_prefixes_free) struct lb_prefixes allow = {}, deny = {};
-	int err;
-
-	if (!admission_has_lists(c))
-		return 0;
-	err = admission_join(&allow, c->allow_list, c->allow_list_count, &c->allow_file);
-	if (!err)
-		err = admission_join(&deny, c->deny_list, c->deny_list_count, &c->deny_file);
-	if (!err)
-		err = lb_acl_new(ret, allow.all, allow.count, deny.all, deny.count);
-	return err;
-}
-
 int lb_admission_build(struct lb_rule *rule, const struct lb_rule_config *c)
 {
-	int err = lb_admission_build_acl(&rule->acl, c);
+	int err = lb_acl_share_get(&rule->acl, c);
 
 	if (!err && c->rate_limit.enabled)
 		err = lb_rate_limit_new(&rule->rate_limit, &c->rate_limit);
@@ -141,7 +106,7 @@ int lb_admission_share(struct lb_rule *rule, const struct lb_rule_config *config
 
 void lb_admission_unbuild(struct lb_rule *rule)
 {
-	lb_acl_free(&rule->acl);
+	lb_acl_share_put(&rule->acl);
 	lb_rate_limit_free(&rule->rate_limit);
 }
 
@@ -150,8 +115,9 @@ int lb_admission_prepare(struct lb_admission_change *c, const struct lb_rule *ru
 {
 	int err = admission_check_shared(config, c->limits);
 
-	if (!err)
-		err = lb_admission_build_acl(&c->acl, config);
+	c->keeps_acl = lb_acl_share_is_same(rule->config, config);
+	if (!err && !c->keeps_acl)
+		err = lb_acl_share_get(&c->acl, config);
 	if (!err && config->rate_limit.enabled && !rule->rate_limit)
 		err = lb_rate_limit_new(&c->rate_limit, &config->rate_limit);
 	if (!err && c->rate_limit)
@@ -180,7 +146,7 @@ static void admission_commit_rate(struct lb_rule *rule, const struct lb_rule_con
 
 void lb_admission_change_fini(struct lb_admission_change *c)
 {
-	lb_acl_free(&c->acl);
+	lb_acl_share_put(&c->acl);
 	lb_rate_limit_free(&c->rate_limit);
 }
 
@@ -193,7 +159,7 @@ void lb_admission_change_fini(struct lb_admission_change *c)
 static bool admission_may_use_kernel(const struct lb_rule_config *c)
 {
 	return !c->accept_proxy_protocol_count && !lb_config_is_udp(c) &&
-	       (c->rate_limit.enabled || (admission_has_lists(c) && !c->acl_reset));
+	       (c->rate_limit.enabled || (lb_acl_share_has_lists(c) && !c->acl_reset));
 }
 
 /* Whether the kernel gets the access lists. It can only drop the clients that they deny. */
@@ -271,8 +237,8 @@ void lb_admission_commit(struct lb_admission_service *a, struct lb_rule *rule,
 	admission_commit_rate(rule, config, c);
 	if (a && !lb_difference_is_same(rule->config, config, "rate_limit"))
 		lb_admit_reset_clients(a->admit, rule->index);
-	c->acl_changed = !admission_is_same(old, c->acl);
-	if (c->acl_changed) {
+	c->acl_changed = !c->keeps_acl && !admission_is_same(old, c->acl);
+	if (!c->keeps_acl) {
 		__atomic_store_n(&rule->acl, c->acl, __ATOMIC_RELEASE);
 		c->acl = old;
 	}

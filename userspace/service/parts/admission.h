@@ -28,8 +28,6 @@ int lb_admission_share(struct lb_rule *rule, const struct lb_rule_config *config
  */
 void lb_admission_share_connections(struct lb_rule *rule, const struct lb_rule_config *config,
 				    struct lb_limits *limits);
-/* Makes *ret the access lists of <config>, if it has any. Returns 0 or -ENOMEM. */
-int lb_admission_build_acl(struct lb_acl **ret, const struct lb_rule_config *config);
 /* Frees the lists and rates of <rule>, which no thread may use any more. NULL inside is fine. */
 void lb_admission_unbuild(struct lb_rule *rule);
 
@@ -39,6 +37,7 @@ struct lb_admission_change {
 	struct lb_rate_limit *rate_limit; /* the new rate limit; after the commit the old one */
 	/* set by the caller: the limits that nodes share; NULL: there is no cluster */
 	struct lb_limits *limits;
+	bool keeps_acl;   /* the lists are the same as before, so <acl> is NULL */
 	bool acl_changed; /* after the commit: the lists deny other clients than before */
 };
 /*

@@ -82,7 +82,8 @@ struct lb_nat_rules {
 	struct nat_position renew;           /* whose sources are renewed next */
 	uint32_t limited[LB_NAT_LIMIT_MAX_]; /* number of rules by nat_rule.limit */
 	struct lb_nat_rate_target leaving[LB_NAT_RULES_MAX]; /* for nat_leave_rates() */
-	struct nat_rule all[LB_NAT_RULES_MAX];               /* by lb_rule.index */
+	uint64_t lists[LB_NAT_RULES_MAX];      /* lb_acl_serial() of those in the kernel */
+	struct nat_rule all[LB_NAT_RULES_MAX]; /* by lb_rule.index */
 };
 
 /* --- which rules ------------------------------------------------------------------------------ */
@@ -503,12 +504,18 @@ static int nat_set_lists(struct lb_nat_rules *n, const struct lb_rule *rule)
 	const struct lb_acl_v4_node *v4 = NULL;
 	const struct lb_acl_v6_node *v6 = NULL;
 	uint32_t v4_count = 0, v6_count = 0;
+	int err;
 
+	if (n->all[rule->index].rule && n->lists[rule->index] == lb_acl_serial(rule->acl))
+		return 0;
 	if (rule->acl) {
 		v4 = lb_acl_v4_nodes(rule->acl, &v4_count);
 		v6 = lb_acl_v6_nodes(rule->acl, &v6_count);
 	}
-	return lb_nat_set_lists(n->env->nat, rule->index, v4, v4_count, v6, v6_count);
+	err = lb_nat_set_lists(n->env->nat, rule->index, v4, v4_count, v6, v6_count);
+	if (!err)
+		n->lists[rule->index] = lb_acl_serial(rule->acl);
+	return err;
 }
 
 /* From now on the kernel has the tokens of the rule's clients. */
