@@ -17,6 +17,7 @@
 #include "base/plural.h"
 #include "config/load.h"
 #include "service/bans.h"
+#include "service/outline.h"
 #include "service/parts/part.h"
 #include "service/saver.h"
 #include "service/state_file.h"
@@ -41,9 +42,10 @@ struct lb_saved_changes {
 	/* NULL: there is no <path> */
 	struct lb_saver *saver;
 
-	pthread_mutex_t saving; /* guards the file, and the two members below */
+	pthread_mutex_t saving; /* guards the file, and the three members below */
 	bool has_written;
 	uint64_t written; /* hash of the file's text; 0: there is no file */
+	struct lb_outline_texts outlines;
 
 	pthread_mutex_t lock; /* guards the members below; never held while waiting */
 	size_t count;         /* of the edits and overrides at the last save */
@@ -328,6 +330,7 @@ static void changes_close(struct lb_service *s)
 	lb_saver_free(&c->saver);
 	json_decref(c->pending);
 	json_decref(c->overrides);
+	lb_outline_texts_fini(&c->outlines);
 	pthread_mutex_destroy(&c->saving);
 	pthread_mutex_destroy(&c->lock);
 	free(c->path);
@@ -383,11 +386,7 @@ static int changes_add_outlines(struct lb_service *s, json_t *root)
 	return json_object_set_new(root, "outlines", outlines) ? -ENOMEM : 0;
 }
 
-/*
- * The same, if a change in <root> names a rule. Without the outlines of the other rules, a start
- * would take one of them for the renamed one, if it has that rule's address.
- */
-static int changes_outline_named(struct lb_service *s, json_t *root)
+static bool changes_name_a_rule(json_t *root)
 {
 	const char *key;
 	json_t *list;
@@ -395,17 +394,46 @@ static int changes_outline_named(struct lb_service *s, json_t *root)
 	json_object_foreach (root, key, list) {
 		for (size_t i = 0; i < json_array_size(list); i++)
 			if (changes_word(json_array_get(list, i), "rule"))
-				return changes_add_outlines(s, root);
+				return true;
 	}
-	return 0;
+	return false;
+}
+
+/*
+ * Returns the text of <root> for free(3), or NULL. It has all outlines if a change names a rule.
+ * Without those of the other rules, a start would take one of them for the renamed one, if it has
+ * that rule's address.
+ */
+static char *changes_print(struct lb_service *s, json_t *root, size_t flags)
+{
+	LB_AUTO_FREE char *text = NULL;
+	size_t size = 0;
+	FILE *out = open_memstream(&text, &size);
+	bool failed;
+
+	if (!out)
+		return NULL;
+	fputc('{', out);
+	failed = json_dumpf(root, out, flags | JSON_EMBED);
+	if (changes_name_a_rule(root)) {
+		fputs(",\"outlines\":", out);
+		lb_service_hold(s);
+		failed |= lb_outlines_print(&s->changes->outlines, s->config, out) != 0;
+		lb_service_let_go(s);
+	}
+	fputc('}', out);
+	failed |= ferror(out);
+	return fclose(out) || failed ? NULL : LB_TAKE_PTR(text);
 }
 
 /* Writes <root>, or removes the file if that has no changes. c->saving is held. */
-static int changes_write(struct lb_saved_changes *c, json_t *root)
+static int changes_write(struct lb_service *s, json_t *root)
 {
+	struct lb_saved_changes *c = s->changes;
 	size_t items = changes_count(root);
 	LB_AUTO_FREE char *text =
-		items ? json_dumps(root, items > ITEMS_INDENTED ? JSON_COMPACT : JSON_INDENT(1))
+		items ? changes_print(s, root,
+				      items > ITEMS_INDENTED ? JSON_COMPACT : JSON_INDENT(1))
 		      : NULL;
 	uint64_t hash = text ? lb_hash(text, strlen(text)) : 0;
 	int err;
@@ -434,7 +462,7 @@ static bool changes_store(struct lb_service *s, json_t *root, char problem[LB_CH
 
 	if (c->path && !lb_service_successor(s))
 		err = root ? lb_parts_save(s, &(struct lb_parcel){LB_AT_FILE, root})
-				      ?: changes_outline_named(s, root) ?: changes_write(c, root)
+				      ?: changes_write(s, root)
 			   : -ENOMEM;
 	if (err)
 		(void)snprintf(problem, LB_CHANGES_PROBLEM_MAX,
@@ -572,9 +600,10 @@ static void changes_tell_returned(const json_t *before, const json_t *now, FILE 
 	}
 }
 
-void lb_changes_reloaded(struct lb_service *s, const struct lb_renames *renames, FILE *out)
+void lb_changes_reloaded(struct lb_service *s, const struct lb_renames *renames,
+			 const struct lb_backends_change *changes, size_t rules, FILE *out)
 {
-	json_auto_t *now = lb_overrides_list(s->backends), *before = NULL;
+	json_auto_t *now = NULL, *before = NULL;
 	char problem[LB_CHANGES_PROBLEM_MAX];
 	size_t count;
 
@@ -582,6 +611,8 @@ void lb_changes_reloaded(struct lb_service *s, const struct lb_renames *renames,
 	count = s->changes->count;
 	before = LB_TAKE_PTR(s->changes->overrides);
 	pthread_mutex_unlock(&s->changes->lock);
+	if (json_array_size(before) || lb_overrides_may_have_returned(s->backends, changes, rules))
+		now = lb_overrides_list(s->backends);
 	lb_renames_apply(renames, before);
 	changes_tell_lost(s, before, out);
 	changes_tell_returned(before, now, out);

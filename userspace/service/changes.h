@@ -21,6 +21,7 @@
 #define LB_CHANGES_VERSION     1
 #define LB_CHANGES_PROBLEM_MAX 512
 
+struct lb_backends_change;
 struct lb_renames;
 struct lb_saved_changes;
 struct lb_service;
@@ -62,6 +63,7 @@ json_t *lb_changes_status(struct lb_service *s);
  * Saves the changes after a reload with <renames>. Names the overrides that it has ended or brought
  * back, in the log and <out>.
  */
-void lb_changes_reloaded(struct lb_service *s, const struct lb_renames *renames, FILE *out);
+void lb_changes_reloaded(struct lb_service *s, const struct lb_renames *renames,
+			 const struct lb_backends_change *changes, size_t rules, FILE *out);
 
 #endif

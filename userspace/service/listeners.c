@@ -20,6 +20,7 @@
 #include "base/log.h"
 #include "config/listen.h"
 #include "host/bound.h"
+#include "service/difference.h"
 #include "service/internal.h"
 #include "service/parts/ranges.h"
 #include "service/parts/udp.h"
@@ -395,6 +396,22 @@ int lb_listen_accept(struct lb_pending_listeners *p, bool running)
 
 /* --- reload ----------------------------------------------------------------------------------- */
 
+/* Whether each TCP listener stays with its rule and its options. Neither list is sorted yet. */
+static bool listen_is_unchanged(const struct lb_addresses *was, const struct lb_addresses *is)
+{
+	if (was->count != is->count || was->wide_count || is->wide_count)
+		return false;
+	for (size_t i = 0; i < is->count; i++) {
+		const struct lb_address *a = &was->all[i], *b = &is->all[i];
+
+		if (a->rule != b->rule ||
+		    (a->addr != b->addr && !lb_addr_equal(a->addr, b->addr)) ||
+		    !lb_difference_is_same(a->config, b->config, "timeouts"))
+			return false;
+	}
+	return true;
+}
+
 int lb_listen_prepare(struct lb_pending_listeners *p, const struct lb_config *fresh)
 {
 	const struct listening l = {.pending = p, .s = p->s};
@@ -410,8 +427,14 @@ int lb_listen_prepare(struct lb_pending_listeners *p, const struct lb_config *fr
 			err = lb_addresses_add(lb_config_is_udp(c) ? &p->was_udp : &p->was, c,
 					       &s->rules[i]);
 	}
+	p->keeps_tcp = !err && listen_is_unchanged(&p->was, &p->tcp);
+	if (p->keeps_tcp) {
+		lb_addresses_free(&p->was);
+		lb_addresses_free(&p->tcp);
+	}
 	lb_addresses_sort(&p->was);
-	err = err ?: listen_open_all(l, &tcp);
+	if (!err && !p->keeps_tcp)
+		err = listen_open_all(l, &tcp);
 	err = err ?: lb_service_add_udp(s, fresh) ?: listen_open_all(l, &udp);
 	lb_addresses_sort(&p->tcp);
 	lb_addresses_sort(&p->udp);
@@ -448,7 +471,8 @@ static void listen_move(struct lb_worker *w, uint32_t index, void *arg)
 	LB_UDP_BARRIER(lb_worker_env(w)->udp);
 	struct lb_pending_listeners *p = arg;
 
-	lb_worker_hand_listeners(w, listen_find_owner, &p->tcp);
+	if (!p->keeps_tcp)
+		lb_worker_hand_listeners(w, listen_find_owner, &p->tcp);
 	if (lb_worker_env(w)->udp)
 		lb_udp_hand_listeners(lb_worker_env(w)->udp, listen_find_owner, listen_covers,
 				      &p->udp);

@@ -31,6 +31,7 @@ struct lb_pending_listeners {
 	size_t count;
 	struct lb_ranges_service
 		*ranges; /* owned: those of a reload, which the ones in force precede */
+	bool keeps_tcp;  /* the reload changes no TCP listener, so <tcp> and <was> are empty */
 };
 
 /*

@@ -212,21 +212,77 @@ static int outline_write(json_t *list, const struct lb_rule_config *config, size
 	return json_array_append_new(list, item) ? -ENOMEM : 0;
 }
 
+/* Appends the outlines of <rule> and its routes. <at> is its position in the whole list. */
+static int outline_write_rule(json_t *list, const struct lb_config *config, size_t rule, size_t at)
+{
+	int err = outline_write(list, &config->rules[rule], 0);
+
+	/* All else before the rule is a route. */
+	for (size_t i = 0; i < config->rules[rule].sni_count && !err; i++)
+		err = outline_write(list, &config->sni_routes[at - rule + i], at);
+	return err;
+}
+
 json_t *lb_outlines_write(const struct lb_config *config)
 {
 	json_auto_t *list = json_array();
-	size_t route = 0;
 	int err = 0;
 
-	for (size_t i = 0; i < config->rules_count && !err; i++) {
-		const struct lb_rule_config *rule = &config->rules[i];
-		const size_t at = json_array_size(list), end = route + rule->sni_count;
-
-		err = outline_write(list, rule, 0);
-		for (; route < end && !err; route++)
-			err = outline_write(list, &config->sni_routes[route], at);
-	}
+	for (size_t i = 0; i < config->rules_count && !err; i++)
+		err = outline_write_rule(list, config, i, json_array_size(list));
 	return err ? NULL : LB_TAKE_PTR(list);
+}
+
+struct lb_outline_text {
+	uint64_t serial; /* of the rule; 0: there is no text */
+	size_t at;       /* its position, which the outlines of its routes have */
+	char *text;
+};
+
+static int outline_renew_text(struct lb_outline_text *t, const struct lb_config *config,
+			      size_t rule, size_t at)
+{
+	json_auto_t *list = NULL;
+
+	if (t->serial == config->rules[rule].serial && t->at == at)
+		return 0;
+	list = json_array();
+	free(t->text);
+	t->text = outline_write_rule(list, config, rule, at)
+			  ? NULL
+			  : json_dumps(list, JSON_COMPACT | JSON_EMBED);
+	t->serial = t->text ? config->rules[rule].serial : 0;
+	t->at = at;
+	return t->text ? 0 : -ENOMEM;
+}
+
+int lb_outlines_print(struct lb_outline_texts *texts, const struct lb_config *config, FILE *out)
+{
+	if (texts->count != config->rules_count) {
+		lb_outline_texts_fini(texts);
+		texts->all = calloc(config->rules_count + 1, sizeof(*texts->all));
+		if (!texts->all)
+			return -ENOMEM;
+		texts->count = config->rules_count;
+	}
+	fputc('[', out);
+	for (size_t i = 0, at = 0; i < config->rules_count;
+	     at += 1 + config->rules[i++].sni_count) {
+		if (outline_renew_text(&texts->all[i], config, i, at))
+			return -ENOMEM;
+		fputs(i ? ",\n" : "\n", out);
+		fputs(texts->all[i].text, out);
+	}
+	fputc(']', out);
+	return 0;
+}
+
+void lb_outline_texts_fini(struct lb_outline_texts *texts)
+{
+	for (size_t i = 0; i < texts->count; i++)
+		free(texts->all[i].text);
+	free(texts->all);
+	*texts = (struct lb_outline_texts){0};
 }
 
 static int outline_read_marks(struct lb_marks *m, const json_t *list)

@@ -8,6 +8,7 @@
 #define LB_SERVICE_OUTLINE_H
 
 #include <jansson.h>
+#include <stdio.h>
 
 #include "config/config.h"
 
@@ -56,6 +57,19 @@ void lb_outlines_fini(struct lb_outlines *o);
 
 /* Returns an array with the outlines of <config>. NULL: out of memory. */
 json_t *lb_outlines_write(const struct lb_config *config);
+
+/* The outlines that were printed last, for each rule. Start from zeros. */
+struct lb_outline_texts {
+	struct lb_outline_text *all;
+	size_t count;
+};
+/*
+ * Prints the same list as JSON, with a line for each rule. Only the rules that <texts> lacks are
+ * outlined. Returns 0 or -ENOMEM.
+ */
+int lb_outlines_print(struct lb_outline_texts *texts, const struct lb_config *config, FILE *out);
+void lb_outline_texts_fini(struct lb_outline_texts *texts);
+
 /* Reads such an array, and borrows its names. Returns 0, -EINVAL or -ENOMEM. */
 int lb_outlines_read(struct lb_outlines *o, const json_t *list);
 

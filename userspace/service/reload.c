@@ -376,7 +376,7 @@ static int reload_load(struct lb_service *s, const struct lb_config_origin *orig
 		return 0;
 	lb_info("reload: %s is in force: %s, %s added, %u removed", origin->path,
 		LB_COUNTED(t.changed, "change"), LB_COUNTED(t.added, "rule"), t.removed);
-	lb_changes_reloaded(s, &p.renames, out);
+	lb_changes_reloaded(s, &p.renames, p.changes, p.count, out);
 	return 0;
 }
 
@@ -440,14 +440,19 @@ int lb_apply_file(struct lb_service *s, const char *path, struct lb_config_trace
 int lb_apply_edits(struct lb_service *s, const struct lb_config_edits *edits,
 		   char why[LB_LOG_LAST_MAX])
 {
-	const struct lb_config_origin origin = {.path = s->config->path,
-						.texts = &s->config->inputs,
-						.edits = edits,
-						.before = s->config};
+	struct lb_config_origin origin = {.path = s->config->path,
+					  .texts = &s->config->inputs,
+					  .edits = edits,
+					  .before = s->config};
 	int err;
 
 	lb_log_forget_error();
 	err = reload_load(s, &origin, NULL, NULL);
+	/* The first checked backend of a rule may need a TLS context, whose files have changed. */
+	if (err == -EAGAIN) {
+		origin.reads_files = true;
+		err = reload_load(s, &origin, NULL, NULL);
+	}
 	if (err)
 		reload_find_why(err, why);
 	return err;

@@ -210,7 +210,10 @@ int lb_rule_prepare(struct lb_service *s, struct lb_rule_change *c, const struct
 	c->gains_flows = is->udp && (!is->same || is->same->retired ||
 				     !lb_difference_is_same(rule->config, config, "listen"));
 	if (is->same) {
-		err = lb_tls_prepare(&c->tls, rule, config);
+		/* The contexts of health checks point into the configuration. */
+		err = lb_difference_is_shared(rule->config, config) && !rule->check_tls
+			      ? 0
+			      : lb_tls_prepare(&c->tls, rule, config);
 		c->renamed = lb_outline_is_renamed(is);
 		c->unchanged =
 			!is->same->retired && lb_difference_is_same_rule(rule->config, config);

@@ -64,7 +64,7 @@ int lb_sources_check(const struct lb_config *config)
 						       rule->source_count, floating);
 
 		err = err ? err : one;
-		for (size_t j = 0; j < rule->backends_count; j++) {
+		for (size_t j = 0; j < rule->backends_count && !rule->has_one_source; j++) {
 			const struct lb_backend_config *b = &rule->backends[j];
 
 			one = sources_check_list(rule->name, b->addr, b->source, b->source_count,

@@ -6,14 +6,20 @@ count calls of the daemon, and measure no time.
 import ctypes
 import json
 import os
+import re
 import struct
+from pathlib import Path
 
 import pytest
 
 from lbtest.backends import Backend
+from lbtest.clients import attempt
 from lbtest.faults import Faults
+from lbtest.net import CLIENT_ADDR, LB_ADDR
 from lbtest.process import SAN, wait_until
-from lbtest.reloading import BACK, addr, config, echo, one, reload, shares  # echo is a fixture
+from lbtest.reloading import (  # echo is a fixture
+    BACK, LISTEN, addr, config, echo, one, reload, shares)
+from lbtest.tls_rule import ca, pair  # fixtures
 
 RULES = 200
 IN_OPEN, IN_CLOSE_NOWRITE = 0x20, 0x10
@@ -49,12 +55,13 @@ def test_unchanged_rules_cost_no_socket_options_and_no_route_look_ups(daemon, ne
 @pytest.mark.parametrize("protocol", ["tcp", "udp"])
 def test_unchanged_rules_keep_their_backends_and_tables(daemon, folder, protocol):
     """
-    A new backend set with its Maglev table takes more than ten blocks of the heap. A rule with a
-    list file is read anew in each reload, so the two counts differ by the backend sets alone.
+    A new backend set with its Maglev table takes more than ten blocks of the heap. A rule with
+    a text that may name an interface is read anew in each reload, so the two counts differ by the
+    backend sets alone.
     """
-    (folder / "denied").write_text("192.0.2.0/24\n")
     keys = {"protocol": protocol, "balance": "source_hash",
-            "deny_list_file": str(folder / "denied")}
+            "deny_list_file": str(folder / "denied%lo:")}
+    (folder / "denied%lo:").write_text("192.0.2.0/24\n")
     faults = Faults(folder)
     d = daemon(many(**keys), wrap=faults.wrap).start()
     kept = calls_of_a_change(d, faults, "malloc", **keys)
@@ -79,6 +86,51 @@ def test_unchanged_files_are_not_parsed_and_their_rules_not_read(daemon, net, fo
     assert faults.count("malloc", lambda: reload(d)) < reading / 4
     assert shares(net, 4, listen=7) == {2: 2, 3: 2}
     assert shares(net, 4, listen=8) == {0: 1, 1: 1, 2: 1, 3: 1}
+    d.stop()
+
+
+def list_maps(d):
+    """The ids of the maps of access lists that the daemon has open."""
+    infos = (p.read_text() for p in Path(f"/proc/{d.pid}/fdinfo").iterdir())
+    return {re.search(r"map_id:\s+(\d+)", i)[1] for i in infos if "map_flags:\t0x1400\n" in i}
+
+
+def test_a_list_in_defaults_has_its_maps_once_and_keeps_them(daemon, net, folder, echo):
+    def with_list(first):
+        rules = (one(f"r{i}", i, (0, 1) if i else first, acceleration="auto") for i in range(20))
+        return config(*rules, workers=1, defaults={"deny_list_file": str(denied)})
+
+    denied = folder / "denied"
+    denied.write_text("192.0.2.0/24\n")
+    faults = Faults(folder)
+    d = daemon(with_list((0, 1)), wrap=faults.wrap).start()
+    before = list_maps(d)
+    assert min(faults.count("bpf", lambda b=b: reload(d, with_list((0, b)))) for b in (2, 3)) < 20
+    assert list_maps(d) == before
+    denied.write_text(CLIENT_ADDR[4] + "\n")
+    assert d.lbctl("reload").stdout.count("deny_list_file") == 20
+    assert len(list_maps(d) - before) == len(before - list_maps(d)) == 2
+    assert attempt(net, (LB_ADDR[4], LISTEN + 19), CLIENT_ADDR[4]) == "silence"
+    d.stop()
+
+
+def test_spoilt_files_block_a_reload_but_no_edit(daemon, net, folder, pair):
+    files = {name: folder / name for name in ("denied", "password", "cert", "key", "ca")}
+    for name, text in (("denied", "192.0.2.1\n"), ("password", "word\n"),
+                       ("cert", pair.cert.read_text()), ("key", pair.key.read_text()),
+                       ("ca", pair.cert.read_text())):
+        files[name].write_text(text)
+    keys = {"deny_list_file": str(files["denied"]),
+            "tls": {"cert": str(files["cert"]), "key": str(files["key"])},
+            "backend_tls": {"ca": str(files["ca"]), "name": "a.example"},
+            "health_check": {"protocol": "redis", "password_file": str(files["password"])}}
+    d = daemon(config(one("a", 0, **keys), one("b", 1, **keys))).start()
+    for path in files.values():
+        path.write_text("<html>\n429\n")
+    d.ctl("reload", code=1)
+    for words in (("add", "a", addr(3)), ("remove", "b", addr(0)), ("revert",)):
+        d.ctl(*words)
+    assert d.count_log("reload: rule .*: backends: ") == 4 == d.count_log("reload: rule ")
     d.stop()
 
 

@@ -54,6 +54,7 @@ struct lb_backend_set {
 	const struct lb_rule_config *config; /* when the set is in force, this is rule->config */
 	struct item **items;
 	bool in_force;
+	bool is_numeric; /* each entry is an address that always means the same */
 	uint32_t count;
 	struct lb_timer retry;
 };
@@ -643,34 +644,41 @@ int lb_backend_set_commit(struct lb_backend_set *r, struct lb_backend_set **old,
 	return err ? err : one;
 }
 
+/* The interface in "[fe80::1%eth0]:80" may get another index. */
+static bool backend_set_names_interface(const struct item *p)
+{
+	return p->numeric.addr.sa.sa_family == AF_INET6 && p->numeric.addr.in6.sin6_scope_id;
+}
+
 bool lb_backend_set_can_stay(const struct lb_backend_set *r)
 {
 	const char *cause;
 
-	/* The interface in "[fe80::1%eth0]:80" may have another index by now. */
-	for (uint32_t i = 0; i < r->count; i++) {
-		const struct lb_addr *addr = &r->items[i]->numeric.addr;
-
-		if (addr->sa.sa_family == AF_INET6 && addr->in6.sin6_scope_id)
+	if (r->is_numeric)
+		return true;
+	for (uint32_t i = 0; i < r->count; i++)
+		if (backend_set_names_interface(r->items[i]))
 			return false;
-	}
 	return !lb_backend_set_missing(r, &cause);
 }
 
 int lb_backend_set_keep(struct lb_backend_set *r, bool checks_changed)
 {
 	const struct lb_rule_config *config = r->rule->config;
+	/* A rule that the two configurations share has its backends where they were. */
+	const bool is_shared = config->backends == r->config->backends;
 
 	r->config = config;
-	for (uint32_t i = 0; i < r->count; i++) {
+	for (uint32_t i = 0; i < r->count && !(is_shared && r->is_numeric); i++) {
 		struct item *p = r->items[i];
 
 		p->config = &config->backends[i];
 		if (p->name)
 			lb_name_move(p->name, p, &config->resolve);
 	}
-	/* Of all that watches a backend, only its checks point into the configuration. */
-	return config->health_check.enabled ? backend_set_renew_all(r, checks_changed) : 0;
+	/* Of all that watches a backend, only its checks point to the memory of the rule. */
+	return config->health_check.enabled && !is_shared ? backend_set_renew_all(r, checks_changed)
+							  : 0;
 }
 
 bool lb_backend_set_retire(struct lb_backend_set *r)
@@ -794,6 +802,15 @@ static int backend_set_item_new(struct lb_backend_set *r, const struct lb_backen
 	return err;
 }
 
+static bool backend_set_is_numeric(const struct lb_backend_set *r)
+{
+	for (uint32_t i = 0; i < r->count; i++)
+		if (!r->items[i]->numeric.addr.sa.sa_family ||
+		    backend_set_names_interface(r->items[i]))
+			return false;
+	return true;
+}
+
 int lb_backend_set_new(struct lb_backend_set **ret, struct lb_backend_set_env *env,
 		       const struct lb_rule *rule, const struct lb_rule_config *config,
 		       struct lb_backend_set *old)
@@ -815,6 +832,7 @@ int lb_backend_set_new(struct lb_backend_set **ret, struct lb_backend_set_env *e
 		err = backend_set_item_new(r, &config->backends[i], old, &r->items[i]);
 		r->count += !err;
 	}
+	r->is_numeric = backend_set_is_numeric(r);
 	if (!err)
 		*ret = LB_TAKE_PTR(r);
 	return err;

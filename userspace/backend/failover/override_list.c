@@ -216,6 +216,32 @@ json_t *lb_overrides_list(struct lb_backends *b)
 	return NULL;
 }
 
+struct search {
+	struct call call;
+	const struct lb_backends_change *changes;
+	size_t count;
+};
+
+static void overrides_do_search(void *arg)
+{
+	struct search *s = arg;
+
+	for (size_t i = 0; i < s->count; i++)
+		if (!s->changes[i].unchanged)
+			overrides_list_rule(&s->call, s->changes[i].rule);
+}
+
+bool lb_overrides_may_have_returned(struct lb_backends *b, const struct lb_backends_change *changes,
+				    size_t count)
+{
+	json_auto_t *list = json_array();
+	struct search s = {{.backends = b, .list = list}, changes, count};
+
+	if (list)
+		lb_backends_call(b, overrides_do_search, &s);
+	return !list || s.call.err || json_array_size(list);
+}
+
 /* --- restore ---------------------------------------------------------------------------------- */
 
 struct item {
