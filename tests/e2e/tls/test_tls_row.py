@@ -1,18 +1,22 @@
 # SPDX-License-Identifier: MIT
 """
-More TLS handshakes than a worker can make: clients are served in the order of their arrival, and a
-slow worker does not count as a failure of its backends.
+More TLS handshakes than a worker can make: clients are served in the order of their arrival,
+those that have left cost no signature, and a slow worker does not count as a failure of its
+backends.
 """
+import contextlib
 import json
+import signal
+import ssl
 import time
 
 import pytest
 
 from lbtest import tls
 from lbtest.daemon import rule
-from lbtest.net import BACKEND_ADDR, CLIENT, LB_ADDR
+from lbtest.net import BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB_ADDR
 from lbtest.process import BUILD, PATIENCE, run, wait_until
-from lbtest.tls_rule import AT, BACK, LISTEN, ca, pair, ping, serve  # fixtures, too
+from lbtest.tls_rule import AT, BACK, LISTEN, ca, echo, pair, ping, serve  # fixtures, too
 
 
 @pytest.fixture
@@ -40,6 +44,43 @@ def test_handshakes_are_served_in_the_order_of_arrival(net, start):
     # Clients do not send their hellos exactly in the order of accept, so some of them are
     # overtaken.
     assert found["overtaken"] < 3 * count, found
+    d.stop()
+
+
+def hello():
+    out = ssl.MemoryBIO()
+    with contextlib.suppress(ssl.SSLWantReadError):
+        tls.client_context(verify=False).wrap_bio(
+            ssl.MemoryBIO(), out, server_hostname="app.example").do_handshake()
+    return out.read()
+
+
+@pytest.mark.parametrize(("keys", "header"), [
+    ({}, b""),
+    ({"sni": [{"names": ["app.example"], "backends": [f"{BACKEND_ADDR[4]}:{BACK}"]}]}, b""),
+    ({"accept_proxy_protocol": [CLIENT_ADDR[4]]}, b"PROXY TCP4 192.0.2.7 192.0.2.8 5 443\r\n"),
+], ids=["plain", "routes", "proxy"])
+def test_a_busy_worker_does_not_sign_for_clients_that_have_left(net, start, echo, keys, header):
+    count, first = 300, header + hello()
+    d = start(timeouts={"handshake_ms": 600000}, **keys)
+    d.process.signal(signal.SIGSTOP)
+    clients = [net.connect(*AT) for _ in range(count)]
+    for c in clients:
+        c.sendall(first)
+    patient = clients[::3]
+    for c in set(clients) - set(patient):
+        c.close()
+    d.process.signal(signal.SIGCONT)
+    for c in patient:
+        c.settimeout(20 * PATIENCE)
+        assert c.recv(1) == b"\x16", "no ServerHello"
+    left = d.wait_flows(count - len(patient))
+    assert {f["reason"] for f in left} <= {"tls_failed", "reset_by_client"}
+    # The first clients find the worker idle, and get their answer.
+    assert d.access_log.read_text().count("busy worker") > 0.9 * len(left)
+    assert d.metric("l4lb_tls_handshakes_total", side="client", result="failed") == len(left)
+    for c in patient:
+        c.close()
     d.stop()
 
 

@@ -7,7 +7,13 @@
 void lb_handshake_row_init(struct lb_handshake_row *r)
 {
 	*r = (struct lb_handshake_row){0};
-	lb_list_init(&r->waiting);
+	lb_list_init(&r->half_done);
+	lb_list_init(&r->numbered);
+}
+
+bool lb_handshake_row_is_empty(const struct lb_handshake_row *r)
+{
+	return lb_list_empty(&r->half_done) && lb_list_empty(&r->numbered);
 }
 
 /*
@@ -21,37 +27,65 @@ static void row_look_at_turn(struct lb_handshake_row *r, uint64_t turn_ns)
 	if (!took_ns)
 		return;
 	r->others_ns =
-		!lb_list_empty(&r->waiting) && took_ns > r->spent_ns ? took_ns - r->spent_ns : 0;
+		!lb_handshake_row_is_empty(r) && took_ns > r->spent_ns ? took_ns - r->spent_ns : 0;
 	r->turn_ns = turn_ns;
 	r->spent_ns = 0;
-	r->steps = 0;
 }
 
 static bool row_has_time(const struct lb_handshake_row *r)
 {
-	return r->steps < LB_HANDSHAKE_STEPS || r->spent_ns < r->others_ns;
+	return r->spent_ns < LB_HANDSHAKE_TURN_NS || r->spent_ns < r->others_ns;
 }
 
 bool lb_handshake_row_is_free(struct lb_handshake_row *r, uint64_t turn_ns)
 {
 	row_look_at_turn(r, turn_ns);
-	return lb_list_empty(&r->waiting) && row_has_time(r);
+	return lb_handshake_row_is_empty(r) && row_has_time(r);
 }
 
-struct lb_list *lb_handshake_row_next(struct lb_handshake_row *r, uint64_t turn_ns)
+uint32_t lb_handshake_row_join(struct lb_handshake_row *r, struct lb_list *node)
 {
-	struct lb_list *first = r->waiting.next;
+	/* The overload is over, and the numbers that it has left behind are void. */
+	if (lb_list_empty(&r->numbered))
+		r->called = r->drawn;
+	lb_list_append(&r->numbered, node);
+	return ++r->drawn;
+}
+
+void lb_handshake_row_join_half_done(struct lb_handshake_row *r, struct lb_list *node)
+{
+	lb_list_append(&r->half_done, node);
+}
+
+/* Calls the next number. All lower ones have gone, so only the oldest session can have it. */
+static struct lb_list *row_call(struct lb_handshake_row *r, lb_handshake_number_fn number_of)
+{
+	struct lb_list *oldest = r->numbered.next;
+
+	r->firsts = 0;
+	r->called++;
+	if (number_of(oldest) == r->called || !(r->called % LB_HANDSHAKE_OLDEST_EVERY))
+		return oldest;
+	return r->numbered.prev;
+}
+
+struct lb_list *lb_handshake_row_next(struct lb_handshake_row *r, uint64_t turn_ns,
+				      lb_handshake_number_fn number_of)
+{
+	struct lb_list *node = r->half_done.next;
 
 	row_look_at_turn(r, turn_ns);
-	if (lb_list_empty(&r->waiting) || !row_has_time(r))
+	if (lb_handshake_row_is_empty(r) || !row_has_time(r))
 		return NULL;
-	lb_list_remove(first);
-	return first;
+	if (!lb_list_empty(&r->numbered) &&
+	    (lb_list_empty(&r->half_done) || r->firsts++ == LB_HANDSHAKE_FIRSTS))
+		node = row_call(r, number_of);
+	lb_list_remove(node);
+	return node;
 }
 
 void lb_handshake_row_stepped(struct lb_handshake_row *r, uint64_t turn_ns, uint64_t ns)
 {
 	row_look_at_turn(r, turn_ns);
-	r->steps++;
-	r->spent_ns += ns;
+	r->spent_ns += ns > LB_HANDSHAKE_STEP_MIN_NS ? ns : LB_HANDSHAKE_STEP_MIN_NS;
 }

@@ -8,9 +8,11 @@
 #include "tcp/session/tls_stage.h"
 
 #include <errno.h>
+#include <poll.h>
 #include <string.h>
 #include <strings.h>
 #include <sys/ioctl.h>
+#include <sys/socket.h>
 
 #include <openssl/err.h>
 
@@ -33,6 +35,15 @@ enum shaken {
 
 /* --- one step of a handshake ------------------------------------------------------------------ */
 
+/* A handshake keeps its number in the row as the application data of its SSL. */
+static uint32_t tls_number_of(const struct lb_list *node)
+{
+	const struct lb_leg *legs = lb_container_of(node, struct lb_session, handshake)->pair.leg;
+
+	return (uint32_t)(uintptr_t)SSL_get_app_data(legs[LB_LEG_CLIENT].tls.ssl
+							     ?: legs[LB_LEG_BACKEND].tls.ssl);
+}
+
 /*
  * Continues the handshakes that wait in the row, as many as this event-loop iteration has time for.
  */
@@ -43,10 +54,29 @@ static void tls_serve_row(struct lb_task *t)
 	struct lb_loop *loop = env->carrier.loop;
 	struct lb_list *node;
 
-	while ((node = lb_handshake_row_next(row, lb_loop_now_ns(loop))))
+	while ((node = lb_handshake_row_next(row, lb_loop_now_ns(loop), tls_number_of)))
 		lb_session_go_on(lb_container_of(node, struct lb_session, handshake));
-	if (!lb_list_empty(&row->waiting))
+	if (!lb_handshake_row_is_empty(row))
 		lb_loop_again(loop, t, tls_serve_row);
+}
+
+static bool tls_has_spoken(const struct lb_leg *leg)
+{
+	return BIO_number_written(SSL_get_wbio(leg->tls.ssl));
+}
+
+static void tls_join_row(struct lb_session *s, const struct lb_leg *leg)
+{
+	struct lb_handshake_row *row = &s->env->handshakes;
+	uintptr_t number;
+
+	if (tls_has_spoken(leg)) {
+		lb_handshake_row_join_half_done(row, &s->handshake);
+		return;
+	}
+	number = lb_handshake_row_join(row, &s->handshake);
+	/* Without memory for its number, the session is served as the newest or the oldest. */
+	(void)SSL_set_app_data(leg->tls.ssl, (void *)number);
 }
 
 /*
@@ -64,7 +94,7 @@ static bool tls_must_wait(struct lb_session *s, const struct lb_leg *leg)
 	if (lb_list_empty(&s->handshake)) {
 		if (lb_handshake_row_is_free(row, lb_loop_now_ns(loop)))
 			return false;
-		lb_list_append(&row->waiting, &s->handshake);
+		tls_join_row(s, leg);
 		lb_loop_again(loop, &row->serve, tls_serve_row);
 	}
 	return true;
@@ -177,11 +207,46 @@ static bool tls_has_routed_hello(const struct lb_session *s)
 	       !strncasecmp(name, s->sni, strlen(s->sni));
 }
 
-static enum lb_step tls_in_step(struct lb_session *s, bool again)
+/*
+ * Whether the client has closed its connection before it got an answer, so that it can never end
+ * the handshake. This asks the socket: an earlier stage may have taken the event, or it is still
+ * to come.
+ */
+static bool tls_has_given_up(const struct lb_leg *leg)
+{
+	struct pollfd closed = {.fd = leg->watch.fd, .events = POLLRDHUP};
+
+	return !tls_has_spoken(leg) && poll(&closed, 1, 0) == 1;
+}
+
+static enum lb_step tls_in_failed(struct lb_session *s)
+{
+	(void)lb_session_client_left(s, s->pair.error == ECONNRESET ? LB_REASON_RESET_BY_CLIENT
+								    : LB_REASON_TLS_FAILED);
+	if (s->reason != LB_REASON_PORT_CHECK)
+		tls_count(s, LB_LEG_CLIENT, LB_HANDSHAKE_FAILED);
+	return LB_STEP_CLOSE;
+}
+
+/* Spares a busy worker the signature for a client that has given up. */
+static enum lb_step tls_in_drop(struct lb_session *s)
+{
+	socklen_t size = sizeof(s->pair.error);
+
+	(void)getsockopt(s->pair.leg[LB_LEG_CLIENT].watch.fd, SOL_SOCKET, SO_ERROR, &s->pair.error,
+			 &size);
+	s->pair.detail = "closed while it waited for a busy worker";
+	return tls_in_failed(s);
+}
+
+/* <events> are those of the client's socket; 0: the session has waited in the row. */
+static enum lb_step tls_in_step(struct lb_session *s, uint32_t events)
 {
 	struct lb_leg *leg = &s->pair.leg[LB_LEG_CLIENT];
 
-	switch (tls_shake(s, leg, again)) {
+	if (!events && tls_has_given_up(leg))
+		return tls_in_drop(s);
+	switch (tls_shake(s, leg, !events)) {
 	case SHAKEN:
 		if (!tls_has_routed_hello(s)) {
 			tls_count(s, LB_LEG_CLIENT, LB_HANDSHAKE_FAILED);
@@ -198,12 +263,9 @@ static enum lb_step tls_in_step(struct lb_session *s, bool again)
 			lb_tls_free(&s->tls);
 		return LB_STEP_NEXT;
 	case FAILED:
-		(void)lb_session_client_left(s, s->pair.error == ECONNRESET
-							? LB_REASON_RESET_BY_CLIENT
-							: LB_REASON_TLS_FAILED);
-		if (s->reason != LB_REASON_PORT_CHECK)
-			tls_count(s, LB_LEG_CLIENT, LB_HANDSHAKE_FAILED);
-		return LB_STEP_CLOSE;
+		return tls_in_failed(s);
+	case QUEUED:
+		return events & EPOLLRDHUP && !tls_has_spoken(leg) ? tls_in_drop(s) : LB_STEP_WAIT;
 	default:
 		return LB_STEP_WAIT;
 	}
@@ -225,7 +287,7 @@ enum lb_step lb_tls_in_enter(struct lb_session *s)
 	tls_offer_ktls(s, leg, s->served_by->config->tls.ktls);
 	lb_timer_start(s->env->carrier.loop, &s->timer, lb_session_handshake_left_ms(s));
 	/* Bytes that came right after a PROXY header cause no further event. */
-	return leg->readable ? tls_in_step(s, false) : LB_STEP_WAIT;
+	return leg->readable ? tls_in_step(s, EPOLLIN) : LB_STEP_WAIT;
 }
 
 enum lb_step lb_tls_in_event(struct lb_session *s, unsigned int leg, uint32_t events)
@@ -236,7 +298,10 @@ enum lb_step lb_tls_in_event(struct lb_session *s, unsigned int leg, uint32_t ev
 	 */
 	if (events & EPOLLERR && lb_session_client_waits(s, events) == LB_STEP_CLOSE)
 		return lb_session_client_left(s, s->reason);
-	return tls_in_step(s, !events);
+	/* A new socket is writable before the ClientHello has come. */
+	if (events == EPOLLOUT && SSL_in_before(s->pair.leg[LB_LEG_CLIENT].tls.ssl))
+		return LB_STEP_WAIT;
+	return tls_in_step(s, events);
 }
 
 enum lb_step lb_tls_in_timeout(struct lb_session *s)
