@@ -6,8 +6,10 @@
  */
 #include "daemon/watchdog.h"
 
+#include "base/clock.h"
 #include "base/log.h"
 #include "base/notify.h"
+#include "base/progress.h"
 #include "service/service.h"
 
 #define LOOKS 4
@@ -22,10 +24,19 @@ void lb_watchdog_init(struct lb_watchdog *w)
 	*w = (struct lb_watchdog){.every_ms = ms};
 }
 
+static void watchdog_on_progress(void *arg)
+{
+	struct lb_watchdog *w = arg;
+
+	(void)lb_watchdog_look(w, w->service, lb_clock_ms());
+}
+
 int lb_watchdog_look(struct lb_watchdog *w, struct lb_service *s, uint64_t now_ms)
 {
 	if (!w->every_ms)
 		return -1;
+	w->service = s;
+	lb_progress_listen(watchdog_on_progress, w);
 	if (now_ms < w->due_ms)
 		return (int)(w->due_ms - now_ms);
 	w->due_ms = now_ms + w->every_ms;

@@ -22,6 +22,7 @@ from lbtest import bpf, lane as lanes, reloading, takeover
 from lbtest.acceptor import Acceptor
 from lbtest.activation import HAND_IN, hand_in
 from lbtest.backends import Backend
+from lbtest.certs import Authority
 from lbtest.daemon import rule
 from lbtest.net import BACKEND, CLIENT, LB
 from lbtest.process import run, wait_until
@@ -130,6 +131,25 @@ def test_the_watchdog_gets_no_ping_while_a_worker_hangs(net, daemon, manager):
         with Talk(net, LISTEN, BACK) as talk:
             talk.exchange()
             talk.finish()
+
+
+def test_the_watchdog_gets_pings_during_a_long_reload(daemon, manager, folder):
+    own, many = Authority(folder).issue("app.example"), folder / "many"
+    text = own.cert.read_text() + own.key.read_text()
+    many.mkdir()
+    for i in range(2000):
+        (many / f"{i}.pem").write_text(f"number {i}\n{text}")
+    with daemon(config(), wrap=manager.env(WATCHDOG_USEC=100000)) as d:
+        new = config()
+        new["rules"][0]["tls"] = {"cert": str(many)}
+        d.configure(new)
+        manager.wait_for("READY")
+        skip = len(manager.listen())
+        d.process.signal(signal.SIGHUP)
+        wait_until(lambda: any("READY" in m for _, m in manager.listen()[skip:]), 60, "its end")
+        words = " ".join(key for _, m in manager.heard[skip:] for key in m)
+        assert words.partition("RELOADING")[2].partition("READY")[0].count("WATCHDOG") >= 2
+        assert d.count_log("is in force") == 1
 
 
 def healthz(net, d):
