@@ -48,6 +48,7 @@
 #include "service/instance.h"
 #include "service/last_words.h"
 #include "service/rendezvous.h"
+#include "tls/cache.h"
 #include "tls/check.h"
 #include "udp/table/store.h"
 #include "xdp/selftest.h"
@@ -337,7 +338,9 @@ static int main_find_before(struct lb_run *r, const struct options *o, struct lb
 	return 0;
 }
 
-static enum exit_code main_run(const struct lb_config *config, const struct options *o)
+/* <load> has the TLS files of <config>, and ends when the service has been built from them. */
+static enum exit_code main_run(const struct lb_config *config, const struct options *o,
+			       struct lb_tls_load *load)
 {
 	LB_AUTO(lb_listen_fds_free) struct lb_listen_fds *handed = NULL;
 	LB_AUTO(lb_run_close)
@@ -362,6 +365,7 @@ static enum exit_code main_run(const struct lb_config *config, const struct opti
 	if (lb_run_open(&r, config))
 		return EXIT_SYSTEM;
 	err = lb_start(&r.service, config, &opts);
+	lb_tls_load_end(load);
 	handed = opts.listen_fds;
 	r.before = opts.takeover;
 	if (err) {
@@ -483,6 +487,7 @@ static enum exit_code main_with_config(const struct options *o)
 {
 	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
 	LB_AUTO(lb_config_free) struct lb_config *config = NULL;
+	LB_TLS_LOAD(load);
 	int err;
 
 	/*
@@ -515,7 +520,7 @@ static enum exit_code main_with_config(const struct options *o)
 	}
 	lb_log_set_level(config->log_level);
 	lb_log_set_format(config->log_format);
-	return main_run(config, o);
+	return main_run(config, o, &load);
 }
 
 /* The configuration in the working directory, or else that of this host. */

@@ -21,65 +21,123 @@ struct lb_certificate_config lb_config_own_certificate(const struct lb_tls_confi
 		.cert = tls->cert, .key = tls->key, .ocsp = tls->ocsp};
 }
 
-static int tls_files_is_certificate(const struct dirent *entry)
+/* The entries of a folder, in the order of their names. Only links need further system calls. */
+struct listing {
+	const char *folder;
+	struct dirent **entries;
+	size_t count;
+};
+
+static void tls_files_listing_fini(struct listing *l)
+{
+	for (size_t i = 0; i < l->count; i++)
+		free(l->entries[i]);
+	free(l->entries);
+}
+
+static int tls_files_is_visible(const struct dirent *entry)
+{
+	return entry->d_name[0] != '.';
+}
+
+static int tls_files_compare(const struct dirent **a, const struct dirent **b)
+{
+	return strcmp((*a)->d_name, (*b)->d_name);
+}
+
+static int tls_files_compare_name(const void *name, const void *entry)
+{
+	return strcmp(name, (*(struct dirent *const *)entry)->d_name);
+}
+
+static bool tls_files_is_certificate(const struct dirent *entry)
 {
 	static const char *const companions[] = {".key", ".ocsp", ".issuer", ".sctl"};
 	const char *ending = strrchr(entry->d_name, '.');
 
 	for (size_t i = 0; ending && i < LB_ARRAY_SIZE(companions); i++)
 		if (!strcmp(ending, companions[i]))
-			return 0;
-	return entry->d_name[0] != '.';
+			return false;
+	return true;
+}
+
+static bool tls_files_may_be_link(const struct dirent *entry)
+{
+	return entry->d_type == DT_LNK || entry->d_type == DT_UNKNOWN;
+}
+
+/* Writes the path of <name> with <ending> to <path>. Returns where the name begins in it. */
+static const char *tls_files_join(char path[PATH_BYTES], const char *folder, const char *name,
+				  const char *ending)
+{
+	char *end = stpcpy(path, folder);
+
+	if (end[-1] != '/')
+		*end++ = '/';
+	stpcpy(stpcpy(end, name), ending);
+	return end;
 }
 
 /* Writes the path of <name> with <ending> to <path>, and returns it. NULL: it does not exist. */
-static char *tls_files_find(char path[PATH_BYTES], const char *folder, const char *name,
+static char *tls_files_find(char path[PATH_BYTES], const struct listing *l, const char *name,
 			    const char *ending)
 {
-	const char *slash = folder[strlen(folder) - 1] == '/' ? "" : "/";
+	struct dirent **found = bsearch(tls_files_join(path, l->folder, name, ending), l->entries,
+					l->count, sizeof(*l->entries), tls_files_compare_name);
 
-	snprintf(path, PATH_BYTES, "%s%s%s%s", folder, slash, name, ending);
-	return access(path, F_OK) ? NULL : path;
+	return !found || (tls_files_may_be_link(*found) && access(path, F_OK)) ? NULL : path;
 }
 
 /* Subfolders are skipped. A link that leads nowhere is not, so that reading it reports it. */
-static int tls_files_visit(const struct lb_certificate_config *of, const char *name,
-			   lb_certificate_fn fn, void *arg, size_t *count)
+static bool tls_files_is_skipped(const struct dirent *entry, const char *path)
+{
+	struct stat st;
+
+	if (!tls_files_may_be_link(entry))
+		return entry->d_type != DT_REG;
+	return !stat(path, &st) && !S_ISREG(st.st_mode);
+}
+
+static int tls_files_visit(const struct lb_certificate_config *of, const struct listing *l,
+			   lb_certificate_fn fn, void *arg)
 {
 	char cert[PATH_BYTES], key[PATH_BYTES], ocsp[PATH_BYTES];
 	struct lb_certificate_config files = *of;
-	struct stat st;
+	int err = 0;
 
-	if (tls_files_find(cert, of->cert, name, "") && !stat(cert, &st) && !S_ISREG(st.st_mode))
-		return 0;
-	files.cert = cert;
-	files.key = tls_files_find(key, of->cert, name, ".key");
-	files.ocsp = tls_files_find(ocsp, of->cert, name, ".ocsp");
-	++*count;
-	return fn(arg, &files);
+	files.cert = NULL;
+	for (size_t i = 0; i < l->count && !err; i++) {
+		const struct dirent *entry = l->entries[i];
+
+		(void)tls_files_join(cert, l->folder, entry->d_name, "");
+		if (!tls_files_is_certificate(entry) || tls_files_is_skipped(entry, cert))
+			continue;
+		files.cert = cert;
+		files.key = tls_files_find(key, l, entry->d_name, ".key");
+		files.ocsp = tls_files_find(ocsp, l, entry->d_name, ".ocsp");
+		err = fn(arg, &files);
+	}
+	return files.cert ? err : -ENODATA;
 }
 
 int lb_config_each_in_folder(const struct lb_certificate_config *of, lb_certificate_fn fn,
 			     void *arg)
 {
-	struct dirent **entries = NULL;
-	size_t visited = 0;
+	LB_AUTO(tls_files_listing_fini) struct listing l = {.folder = of->cert};
+	size_t certificates = 0;
 	struct stat st;
-	int count, err;
+	int count;
 
+	/* stat(2) refuses a path of PATH_MAX bytes, so all paths in the folder fit PATH_BYTES. */
 	if (!of->cert || stat(of->cert, &st) || !S_ISDIR(st.st_mode))
 		return -ENOTDIR;
-	count = scandir(of->cert, &entries, tls_files_is_certificate, alphasort);
+	count = scandir(of->cert, &l.entries, tls_files_is_visible, tls_files_compare);
 	if (count < 0)
 		return -errno;
-	err = count > LB_TLS_FOLDER_FILES_MAX ? -E2BIG : 0;
-	for (int i = 0; i < count; i++) {
-		if (!err)
-			err = tls_files_visit(of, entries[i]->d_name, fn, arg, &visited);
-		free(entries[i]);
-	}
-	free(entries);
-	return err || visited ? err : -ENODATA;
+	l.count = (size_t)count;
+	for (size_t i = 0; i < l.count; i++)
+		certificates += tls_files_is_certificate(l.entries[i]);
+	return certificates > LB_TLS_FOLDER_FILES_MAX ? -E2BIG : tls_files_visit(of, &l, fn, arg);
 }
 
 const char *lb_config_dhparam_file(const struct lb_tls_config *tls)

@@ -18,6 +18,7 @@
 #include "service/internal.h"
 #include "tls/backend.h"
 #include "tls/expiry.h"
+#include "tls/file.h"
 #include "tls/for_checks.h"
 #include "tls/tls.h"
 
@@ -89,7 +90,7 @@ struct count {
 static void files_count_one(void *arg, const char *key, const char *path)
 {
 	struct count *c = arg;
-	int err = files_try(path);
+	int err = lb_tls_file_was_read(path) ? 0 : files_try(path);
 
 	if (!err)
 		return;

@@ -9,6 +9,7 @@
 #include "base/log.h"
 #include "service/difference.h"
 #include "tls/backend.h"
+#include "tls/cache.h"
 #include "tls/for_checks.h"
 #include "tls/ktls.h"
 #include "tls/tls.h"
@@ -51,6 +52,7 @@ int lb_tls_build(struct lb_rule *rule, const struct lb_rule_config *config)
 {
 	LB_AUTO(lb_tls_change_fini)
 	struct lb_tls_change c = {.clients = true, .backends = true};
+	LB_TLS_LOAD(load);
 	int err = rule_tls_build(&c, config, rule);
 
 	if (!err)
@@ -102,10 +104,7 @@ void lb_tls_open_ktls(struct lb_flow_limits *limits, const struct lb_config *con
 static bool rule_tls_are_files_unchanged(const struct lb_tls_change *c,
 					 const struct lb_rule_config *config)
 {
-	uint8_t now[LB_FILES_DIGEST_BYTES];
-
-	if (c->tls &&
-	    (lb_tls_digest(&config->tls, now) || memcmp(now, config->tls.files, sizeof(now)) != 0))
+	if (c->tls && !lb_tls_has_same_files(c->tls, &config->tls))
 		return false;
 	return !c->backend_tls || lb_backend_tls_has_same_files(&config->backend_tls);
 }
@@ -114,6 +113,7 @@ int lb_tls_prepare(struct lb_tls_change *c, const struct lb_rule *rule,
 		   const struct lb_rule_config *config)
 {
 	const struct lb_rule_config *was = rule->config;
+	LB_TLS_LOAD(load);
 	int err;
 
 	/* Tickets are bound to the rule's name, and all nodes must agree on it. */

@@ -10,7 +10,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <unistd.h>
 
 #include <openssl/err.h>
 #include <openssl/x509v3.h>
@@ -18,11 +17,14 @@
 #include "base/addr.h"
 #include "base/cleanup.h"
 #include "base/hash.h"
-#include "tls/authorities.h"
+#include "tls/cache.h"
 #include "tls/expiry.h"
+#include "tls/file.h"
+#include "tls/identity.h"
 #include "tls/names.h"
 #include "tls/policy.h"
 #include "tls/resumption.h"
+#include "tls/trust.h"
 
 #define SLOTS 256u
 /* Length byte and name of a protocol (ALPN). The name has 255 bytes at most. */
@@ -43,6 +45,8 @@ struct lb_backend_tls {
 	bool verify_name;
 	bool passes_alpn; /* a backend is offered the protocol of the client */
 	SSL_CTX *ctx;
+	const struct lb_tls_trust *trust;  /* with a reference; NULL: backends are not verified */
+	const struct lb_tls_identity *own; /* with a reference; NULL: there is no `client_cert` */
 	struct lb_expiries expiries;
 	pthread_mutex_t lock;
 	struct slot slots[SLOTS]; /* under the lock */
@@ -107,43 +111,61 @@ static void backend_tls_resume(struct lb_backend_tls *tls, SSL *ssl, uint64_t ke
 	SSL_SESSION_free(session);
 }
 
-/*
- * Trusts the system's authorities. Files that are missing or broken are skipped, as OpenSSL does
- * it, unless there is only one.
- */
-static int backend_tls_trust_system(SSL_CTX *ctx, struct lb_tls_problem *problem)
+static struct lb_tls_trust_files backend_tls_trust_files(const struct lb_backend_tls_config *config)
 {
-	LB_AUTO(lb_tls_authorities_fini) struct lb_tls_authorities system;
-	int err = lb_tls_authorities_find(&system);
-
-	for (size_t i = 0; i < system.count && !err; i++) {
-		err = lb_tls_context_trust(ctx, "ca", system.paths[i], NULL, NULL, problem);
-		if (err == -EINVAL && (system.count > 1 || access(system.paths[i], R_OK))) {
-			*problem = LB_TLS_PROBLEM_NONE;
-			err = 0;
-		}
-	}
-	return err;
+	return (struct lb_tls_trust_files){"ca", config->ca, "crl", config->crl};
 }
 
-static int backend_tls_set_trust(struct lb_backend_tls *tls,
-				 const struct lb_backend_tls_config *config, bool verify,
-				 struct lb_tls_problem *problem)
+static int backend_tls_read_trust(struct lb_backend_tls *tls,
+				  const struct lb_backend_tls_config *config,
+				  struct lb_tls_problem *problem)
 {
-	if (!verify)
-		return 0;
-	SSL_CTX_set_verify(tls->ctx, SSL_VERIFY_PEER, NULL);
-	lb_tls_resumption_limit(tls->ctx);
-	if (config->ca)
-		return lb_tls_context_trust(tls->ctx, "ca", config->ca, "crl", config->crl,
-					    problem);
-	return backend_tls_trust_system(tls->ctx, problem);
+	const struct lb_tls_trust_files files = backend_tls_trust_files(config);
+	int err = lb_tls_trust_get(&tls->trust, &files, problem);
+
+	if (err)
+		return err;
+	lb_tls_cache_hold(tls->trust);
+	return lb_expiry_add_trust(&tls->expiries, tls->trust, LB_EXPIRY_BACKENDS, files.ca,
+				   files.crl);
+}
+
+/* Reads the files of <config>. The certificate must meet the security level of <ctx>. */
+static int backend_tls_read_files(struct lb_backend_tls *tls, SSL_CTX *ctx,
+				  const struct lb_backend_tls_config *config, bool verify,
+				  struct lb_tls_problem *problem)
+{
+	const struct lb_tls_identity_files files = {"client_cert", config->client_cert,
+						    "client_key", config->client_key};
+	int err = verify ? backend_tls_read_trust(tls, config, problem) : 0;
+
+	if (err || !files.cert)
+		return err;
+	err = lb_tls_identity_get(&tls->own, ctx, &files, problem);
+	if (err)
+		return err;
+	lb_tls_cache_hold(tls->own);
+	return lb_expiry_add_identity(&tls->expiries, tls->own, LB_EXPIRY_BACKENDS, files.cert_key,
+				      SIZE_MAX, files.cert);
+}
+
+static int backend_tls_use_files(struct lb_backend_tls *tls)
+{
+	const struct lb_tls_identity *own = tls->own;
+
+	if (tls->trust) {
+		SSL_CTX_set1_cert_store(tls->ctx, tls->trust->store);
+		SSL_CTX_set_verify(tls->ctx, SSL_VERIFY_PEER, NULL);
+		lb_tls_resumption_limit(tls->ctx);
+	}
+	if (own && SSL_CTX_use_cert_and_key(tls->ctx, own->cert, own->key, own->chain, 1) != 1)
+		return -ENOMEM;
+	return 0;
 }
 
 bool lb_backend_tls_trusts_nobody(const struct lb_backend_tls *tls)
 {
-	return SSL_CTX_get_verify_mode(tls->ctx) != SSL_VERIFY_NONE &&
-	       !sk_X509_OBJECT_num(X509_STORE_get0_objects(SSL_CTX_get_cert_store(tls->ctx)));
+	return tls->trust && !tls->trust->authorities;
 }
 
 /* Makes every connection offer the protocols of `alpn`. */
@@ -160,18 +182,27 @@ static int backend_tls_set_alpn(struct lb_backend_tls *tls,
 	return err;
 }
 
+/* NULL: there is no memory. */
+static struct lb_backend_tls *backend_tls_allocate(void)
+{
+	struct lb_backend_tls *tls = calloc(1, sizeof(*tls));
+
+	if (!tls)
+		return NULL;
+	tls->holders = 1;
+	pthread_mutex_init(&tls->lock, NULL);
+	return tls;
+}
+
 int lb_backend_tls_new(struct lb_backend_tls **ret, const struct lb_backend_tls_config *config,
 		       bool verify, struct lb_tls_problem *problem)
 {
-	const struct lb_tls_identity own = {"client_cert", config->client_cert, "client_key",
-					    config->client_key};
-	LB_AUTO(lb_backend_tls_free) struct lb_backend_tls *tls = calloc(1, sizeof(*tls));
+	LB_AUTO(lb_backend_tls_free) struct lb_backend_tls *tls = backend_tls_allocate();
+	LB_TLS_LOAD(load);
 	int err;
 
 	if (!tls)
 		return -ENOMEM;
-	tls->holders = 1;
-	pthread_mutex_init(&tls->lock, NULL);
 	tls->name = config->name ? strdup(config->name) : NULL;
 	tls->send_name = config->send_name;
 	tls->verify_name = config->verify_name;
@@ -188,15 +219,25 @@ int lb_backend_tls_new(struct lb_backend_tls **ret, const struct lb_backend_tls_
 	if (!err)
 		err = backend_tls_set_alpn(tls, config);
 	if (!err)
-		err = backend_tls_set_trust(tls, config, verify, problem);
-	if (!err && config->client_cert)
-		err = lb_tls_context_identify(tls->ctx, &own, problem);
-	if (!err && verify)
-		err = lb_expiry_add_trust(&tls->expiries, tls->ctx, LB_EXPIRY_BACKENDS, config->ca,
-					  config->crl);
-	if (!err && config->client_cert)
-		err = lb_expiry_add_identity(&tls->expiries, tls->ctx, LB_EXPIRY_BACKENDS,
-					     "client_cert", SIZE_MAX, config->client_cert);
+		err = backend_tls_read_files(tls, tls->ctx, config, verify, problem);
+	if (!err)
+		err = backend_tls_use_files(tls);
+	if (err)
+		return err;
+	*ret = LB_TAKE_PTR(tls);
+	return 0;
+}
+
+int lb_backend_tls_try(struct lb_backend_tls **ret, const struct lb_backend_tls_config *config,
+		       struct lb_tls_problem *problem)
+{
+	LB_AUTO(lb_backend_tls_free) struct lb_backend_tls *tls = backend_tls_allocate();
+	LB_TLS_LOAD(load);
+	SSL_CTX *ctx = NULL;
+	int err = tls ? lb_tls_policy_try_for_backends(&ctx, &config->policy, problem) : -ENOMEM;
+
+	if (!err)
+		err = backend_tls_read_files(tls, ctx, config, !config->ignore_verify, problem);
 	if (err)
 		return err;
 	*ret = LB_TAKE_PTR(tls);
@@ -221,6 +262,8 @@ void lb_backend_tls_free(struct lb_backend_tls **ptls)
 	for (size_t i = 0; i < SLOTS; i++)
 		SSL_SESSION_free(tls->slots[i].session);
 	SSL_CTX_free(tls->ctx);
+	lb_tls_cache_drop(tls->trust);
+	lb_tls_cache_drop(tls->own);
 	lb_expiries_fini(&tls->expiries);
 	pthread_mutex_destroy(&tls->lock);
 	free(tls->name);
@@ -230,22 +273,14 @@ void lb_backend_tls_free(struct lb_backend_tls **ptls)
 int lb_backend_tls_digest(const struct lb_backend_tls_config *config,
 			  uint8_t digest[LB_FILES_DIGEST_BYTES])
 {
-	const char *const own[] = {config->crl, config->client_cert, config->client_key,
-				   config->ignore_verify ? NULL : config->ca};
-	LB_AUTO(lb_tls_authorities_fini) struct lb_tls_authorities system = {0};
-	LB_AUTO_FREE const char **paths = NULL;
-	int err = 0;
+	const struct lb_tls_trust_files trust = backend_tls_trust_files(config);
+	const char *const own[] = {config->client_cert, config->client_key};
+	LB_TLS_LOAD(load);
+	int err;
 
-	if (!config->ca && !config->ignore_verify)
-		err = lb_tls_authorities_find(&system);
-	if (!err)
-		paths = calloc(LB_ARRAY_SIZE(own) + system.count, sizeof(*paths));
-	if (!paths)
-		return -ENOMEM;
-	memcpy(paths, own, sizeof(own));
-	for (size_t i = 0; i < system.count; i++)
-		paths[LB_ARRAY_SIZE(own) + i] = system.paths[i];
-	return lb_tls_context_digest(paths, LB_ARRAY_SIZE(own) + system.count, digest);
+	memset(digest, 0, LB_FILES_DIGEST_BYTES);
+	err = config->ignore_verify ? 0 : lb_tls_trust_digest(&trust, digest);
+	return err ?: lb_tls_file_digest_more(own, LB_ARRAY_SIZE(own), digest);
 }
 
 bool lb_backend_tls_has_same_files(const struct lb_backend_tls_config *config)

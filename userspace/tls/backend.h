@@ -21,9 +21,12 @@ struct lb_expiries;
 int lb_backend_tls_new(struct lb_backend_tls **ret, const struct lb_backend_tls_config *config,
 		       bool verify, struct lb_tls_problem *problem);
 /*
- * Whether <tls> verifies backends but trusts no authority, so that every handshake will fail. To be
- * called before any connection is made.
+ * Checks and reads all that lb_backend_tls_new() would, and returns the same. But *ret has no
+ * OpenSSL context, which is expensive, so it cannot make connections.
  */
+int lb_backend_tls_try(struct lb_backend_tls **ret, const struct lb_backend_tls_config *config,
+		       struct lb_tls_problem *problem);
+/* Whether <tls> verifies backends but trusts no authority, so that every handshake will fail. */
 bool lb_backend_tls_trusts_nobody(const struct lb_backend_tls *tls);
 /* Takes one more reference, as each connection does. Returns <tls>. */
 struct lb_backend_tls *lb_backend_tls_hold(struct lb_backend_tls *tls);
@@ -31,8 +34,8 @@ struct lb_backend_tls *lb_backend_tls_hold(struct lb_backend_tls *tls);
 void lb_backend_tls_free(struct lb_backend_tls **tls);
 
 /*
- * Makes a digest of the contents of all files that <config> uses: see lb_tls_context_digest(). It
- * includes the system's authorities if they verify the backends. Returns 0 or -ENOMEM.
+ * Makes a digest of the contents of all files that <config> uses. It includes the system's
+ * authorities if they verify the backends. Returns 0 or -ENOMEM.
  */
 int lb_backend_tls_digest(const struct lb_backend_tls_config *config,
 			  uint8_t digest[LB_FILES_DIGEST_BYTES]);

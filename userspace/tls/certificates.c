@@ -16,23 +16,20 @@
 #include "base/cleanup.h"
 #include "base/file_problem.h"
 #include "config/tls_files.h"
+#include "tls/cache.h"
 #include "tls/expiry.h"
+#include "tls/file.h"
+#include "tls/identity.h"
 #include "tls/staple.h"
 
 /* A client that lists more groups is taken to have every curve. */
 #define GROUPS_MAX 64
 
+/* Both with a reference. */
 struct lb_tls_certificate {
-	SSL_CTX *holder; /* of the certificate, its chain and its key; it makes no connection */
-	int key_type;    /* such as EVP_PKEY_RSA */
-	int curve;       /* of an ECDSA key, or NID_undef */
-	struct lb_tls_staple *staple; /* NULL: there is no OCSP response */
+	const struct lb_tls_identity *id;
+	const struct lb_tls_staple *staple; /* NULL: there is no OCSP response */
 };
-
-static X509 *certificates_x509(const struct lb_tls_certificate *one)
-{
-	return SSL_CTX_get0_certificate(one->holder);
-}
 
 /* --- in a handshake: any worker --------------------------------------------------------------- */
 
@@ -44,7 +41,7 @@ static bool certificates_hash_fits(int curve, int hash)
 	       (curve != NID_secp521r1 || hash == NID_sha512);
 }
 
-static bool certificates_has_signature_for(SSL *ssl, const struct lb_tls_certificate *one)
+static bool certificates_has_signature_for(SSL *ssl, const struct lb_tls_identity *one)
 {
 	int type = NID_undef, hash = NID_undef, i;
 
@@ -97,7 +94,7 @@ static bool certificates_suit(const struct lb_tls_certificates *c, struct lb_tls
 			      SSL *ssl)
 {
 	for (size_t i = 0; i < found.count; i++) {
-		const struct lb_tls_certificate *one = &c->all[found.first[i].certificate];
+		const struct lb_tls_identity *one = c->all[found.first[i].certificate].id;
 
 		if (certificates_has_signature_for(ssl, one) &&
 		    certificates_has_group_for(ssl, one->curve) &&
@@ -138,12 +135,9 @@ static int certificates_on_hello(SSL *ssl, void *arg)
 	/* After a HelloRetryRequest it is called again, perhaps with another name. */
 	SSL_certs_clear(ssl);
 	for (size_t i = 0; i < found.count; i++) {
-		const struct lb_tls_certificate *one = &c->all[found.first[i].certificate];
-		STACK_OF(X509) *chain = NULL;
+		const struct lb_tls_identity *one = c->all[found.first[i].certificate].id;
 
-		(void)SSL_CTX_get0_chain_certs(one->holder, &chain);
-		if (SSL_use_cert_and_key(ssl, certificates_x509(one),
-					 SSL_CTX_get0_privatekey(one->holder), chain, 1) != 1)
+		if (SSL_use_cert_and_key(ssl, one->cert, one->key, one->chain, 1) != 1)
 			return 0;
 	}
 	return 1;
@@ -158,7 +152,7 @@ static int certificates_on_status(SSL *ssl, void *arg)
 	for (size_t i = 0; i < found.count; i++) {
 		const struct lb_tls_certificate *one = &c->all[found.first[i].certificate];
 
-		if (one->staple && certificates_x509(one) == SSL_get_certificate(ssl))
+		if (one->staple && one->id->cert == SSL_get_certificate(ssl))
 			return lb_tls_staple_send(one->staple, ssl);
 	}
 	return SSL_TLSEXT_ERR_NOACK;
@@ -175,29 +169,16 @@ static int certificates_index_name(struct lb_tls_certificates *c, uint32_t i,
 	/* Skip a name with a NUL inside: the part before it would be taken for the whole name. */
 	if (strlen(text) != (size_t)ASN1_STRING_length(name) || !strcmp(text, LB_TLS_NAME_DEFAULT))
 		return 0;
-	err = lb_tls_names_add(&c->names, text, i, c->all[i].key_type);
+	err = lb_tls_names_add(&c->names, text, i, c->all[i].id->key_type);
 	return err == -EINVAL ? 0 : err;
-}
-
-static void certificates_free_names(GENERAL_NAMES **names)
-{
-	GENERAL_NAMES_free(*names);
-}
-
-#define AUTO_NAMES LB_AUTO(certificates_free_names) GENERAL_NAMES
-
-static GENERAL_NAMES *certificates_alternative_names(const X509 *cert)
-{
-	return X509_get_ext_d2i(cert, NID_subject_alt_name, NULL, NULL);
 }
 
 /* The common name counts only if there are no alternative names (RFC 6125, 6.4.4). */
 static int certificates_add_own_names(struct lb_tls_certificates *c, uint32_t i)
 {
-	const X509 *cert = certificates_x509(&c->all[i]);
-	const X509_NAME *subject = X509_get_subject_name(cert);
+	const X509_NAME *subject = X509_get_subject_name(c->all[i].id->cert);
 	int common = X509_NAME_get_index_by_NID(subject, NID_commonName, -1), err = 0;
-	AUTO_NAMES *names = certificates_alternative_names(cert);
+	const GENERAL_NAMES *names = c->all[i].id->names;
 
 	if (!names && common >= 0)
 		return certificates_index_name(
@@ -218,7 +199,7 @@ static int certificates_add_names(struct lb_tls_certificates *c, uint32_t i,
 	int err = of->names_count ? 0 : certificates_add_own_names(c, i);
 
 	for (size_t k = 0; k < of->names_count && !err; k++) {
-		err = lb_tls_names_add(&c->names, of->names[k], i, c->all[i].key_type);
+		err = lb_tls_names_add(&c->names, of->names[k], i, c->all[i].id->key_type);
 		if (err == -EINVAL)
 			return lb_tls_context_complain(problem, "names",
 						       "%s: expected a host name, *.parent or *",
@@ -235,15 +216,15 @@ static bool certificates_has_name(const GENERAL_NAMES *names, GENERAL_NAME *name
 	return false;
 }
 
-/* Whether <other> is valid for every name and address that <cert> is valid for. */
-static bool certificates_can_replace(const X509 *other, const X509 *cert)
+/* Whether <other> is valid for every name and address that <id> is valid for. */
+static bool certificates_can_replace(const struct lb_tls_identity *other,
+				     const struct lb_tls_identity *id)
 {
-	AUTO_NAMES *wanted = certificates_alternative_names(cert);
-	AUTO_NAMES *names = certificates_alternative_names(other);
+	const GENERAL_NAMES *wanted = id->names, *names = other->names;
 
 	if (!wanted)
-		return !names &&
-		       !X509_NAME_cmp(X509_get_subject_name(cert), X509_get_subject_name(other));
+		return !names && !X509_NAME_cmp(X509_get_subject_name(id->cert),
+						X509_get_subject_name(other->cert));
 	for (int i = 0; i < sk_GENERAL_NAME_num(wanted); i++)
 		if (!certificates_has_name(names, sk_GENERAL_NAME_value(wanted, i)))
 			return false;
@@ -256,11 +237,10 @@ static int certificates_add_defaults(struct lb_tls_certificates *c)
 	int err = 0;
 
 	for (uint32_t i = 0; i < c->count && !err; i++)
-		if (!i || (c->all[i].key_type != c->all[0].key_type &&
-			   certificates_can_replace(certificates_x509(&c->all[i]),
-						    certificates_x509(&c->all[0]))))
+		if (!i || (c->all[i].id->key_type != c->all[0].id->key_type &&
+			   certificates_can_replace(c->all[i].id, c->all[0].id)))
 			err = lb_tls_names_add(&c->names, LB_TLS_NAME_DEFAULT, i,
-					       c->all[i].key_type);
+					       c->all[i].id->key_type);
 	return err;
 }
 
@@ -268,7 +248,7 @@ static int certificates_add_defaults(struct lb_tls_certificates *c)
 
 struct loading {
 	struct lb_tls_certificates *c;
-	int security_level;
+	SSL_CTX *ctx;
 	bool ocsp_optional;
 	struct lb_expiries *expiries;
 	struct lb_tls_problem *problem;
@@ -285,7 +265,7 @@ static int certificates_add_staple(const struct loading *l, struct lb_tls_certif
 				   const char *path)
 {
 	struct lb_tls_problem why = *l->problem;
-	int err = lb_tls_staple_new(&one->staple, one->holder, path,
+	int err = lb_tls_staple_get(&one->staple, one->id, path,
 				    l->ocsp_optional ? &why : l->problem);
 
 	/* The text begins with the path, which the warning has anyway. */
@@ -295,47 +275,34 @@ static int certificates_add_staple(const struct loading *l, struct lb_tls_certif
 			why.item, path);
 	if (err)
 		return err;
+	lb_tls_cache_hold(one->staple);
 	certificates_keep_earlier(&l->c->staple_expiry, one->staple->expiry);
 	return lb_expiry_add_staple(l->expiries, one->staple->begin, one->staple->expiry,
 				    l->problem->item, path);
 }
 
-static int certificates_curve_of(const EVP_PKEY *key)
-{
-	char name[64];
-
-	return EVP_PKEY_is_a(key, "EC") && EVP_PKEY_get_group_name(key, name, sizeof(name), NULL)
-		       ? OBJ_txt2nid(name)
-		       : NID_undef;
-}
-
 static int certificates_load_one(void *arg, const struct lb_certificate_config *of)
 {
-	const struct lb_tls_identity files = {"cert", of->cert, "key", of->key};
+	const struct lb_tls_identity_files files = {"cert", of->cert, "key", of->key};
+	const char *const paths[] = {of->cert, of->key, of->ocsp};
 	const struct loading *l = arg;
 	struct lb_tls_certificates *c = l->c;
-	struct lb_tls_certificate *one;
-	int err;
+	const struct lb_tls_identity *id;
+	int err = lb_tls_identity_get(&id, l->ctx, &files, l->problem);
 
-	if (LB_ARRAY_GROW(c->all, c->count))
-		return -ENOMEM;
-	one = &c->all[c->count++];
-	*one = (struct lb_tls_certificate){.holder = lb_tls_context_new(TLS_server_method())};
-	if (!one->holder)
-		return -ENOMEM;
-	SSL_CTX_set_security_level(one->holder, l->security_level);
-	err = lb_tls_context_identify(one->holder, &files, l->problem);
-	if (!err)
-		err = lb_expiry_add_identity(l->expiries, one->holder, LB_EXPIRY_CLIENTS, "cert",
-					     l->problem->item, of->cert);
-	if (!err && of->ocsp)
-		err = certificates_add_staple(l, one, of->ocsp);
+	err = err ?: LB_ARRAY_APPEND(c->all, c->count, (struct lb_tls_certificate){.id = id});
 	if (err)
 		return err;
-	one->key_type = EVP_PKEY_get_base_id(SSL_CTX_get0_privatekey(one->holder));
-	one->curve = certificates_curve_of(SSL_CTX_get0_privatekey(one->holder));
-	certificates_keep_earlier(&c->expiry,
-				  lb_expiry_seconds(X509_get0_notAfter(certificates_x509(one))));
+	lb_tls_cache_hold(id);
+	err = lb_expiry_add_identity(l->expiries, id, LB_EXPIRY_CLIENTS, "cert", l->problem->item,
+				     of->cert);
+	if (!err && of->ocsp)
+		err = certificates_add_staple(l, &c->all[c->count - 1], of->ocsp);
+	if (!err)
+		err = lb_tls_file_digest_more(paths, LB_ARRAY_SIZE(paths), c->digest);
+	if (err)
+		return err;
+	certificates_keep_earlier(&c->expiry, id->end);
 	return certificates_add_names(c, c->count - 1, of, l->problem);
 }
 
@@ -368,8 +335,7 @@ int lb_tls_certificates_load(struct lb_tls_certificates *c, SSL_CTX *ctx,
 			     struct lb_tls_problem *problem)
 {
 	const struct lb_certificate_config own = lb_config_own_certificate(config);
-	struct loading l = {c, SSL_CTX_get_security_level(ctx), config->ocsp_optional, expiries,
-			    problem};
+	struct loading l = {c, ctx, config->ocsp_optional, expiries, problem};
 	int err;
 
 	problem->item = SIZE_MAX;
@@ -387,44 +353,23 @@ int lb_tls_certificates_load(struct lb_tls_certificates *c, SSL_CTX *ctx,
 		lb_tls_names_sort(&c->names);
 	}
 	c->is_strict = config->strict_sni;
-	SSL_CTX_set_cert_cb(ctx, certificates_on_hello, c);
-	SSL_CTX_set_tlsext_status_cb(ctx, certificates_on_status);
-	SSL_CTX_set_tlsext_status_arg(ctx, c);
 	return err;
+}
+
+void lb_tls_certificates_use(const struct lb_tls_certificates *c, SSL_CTX *ctx)
+{
+	SSL_CTX_set_cert_cb(ctx, certificates_on_hello, (void *)c);
+	SSL_CTX_set_tlsext_status_cb(ctx, certificates_on_status);
+	SSL_CTX_set_tlsext_status_arg(ctx, (void *)c);
 }
 
 void lb_tls_certificates_fini(struct lb_tls_certificates *c)
 {
 	for (uint32_t i = 0; i < c->count; i++) {
-		SSL_CTX_free(c->all[i].holder);
-		lb_tls_staple_free(&c->all[i].staple);
+		lb_tls_cache_drop(c->all[i].id);
+		lb_tls_cache_drop(c->all[i].staple);
 	}
 	free(c->all);
 	lb_tls_names_fini(&c->names);
 	*c = (struct lb_tls_certificates){0};
-}
-
-/* Replaces <digest> by a digest of itself and the files of <of>. */
-static int certificates_digest_one(void *digest, const struct lb_certificate_config *of)
-{
-	const char *const paths[] = {of->cert, of->key, of->ocsp};
-
-	return lb_tls_context_digest_more(paths, LB_ARRAY_SIZE(paths), digest);
-}
-
-int lb_tls_certificates_digest(const struct lb_tls_config *config,
-			       uint8_t digest[LB_FILES_DIGEST_BYTES])
-{
-	const struct lb_certificate_config own = lb_config_own_certificate(config);
-	int err = 0;
-
-	memset(digest, 0, LB_FILES_DIGEST_BYTES);
-	for (size_t i = 0; i <= config->certificates_count && !err; i++) {
-		const struct lb_certificate_config *of = i ? &config->certificates[i - 1] : &own;
-
-		err = lb_config_each_in_folder(of, certificates_digest_one, digest);
-		if (err && err != -ENOMEM)
-			err = certificates_digest_one(digest, of);
-	}
-	return err;
 }

@@ -14,9 +14,11 @@
 #include "config/yaml.h"
 #include "tls/authorities.h"
 #include "tls/backend.h"
-#include "tls/context.h"
+#include "tls/cache.h"
 #include "tls/expiry.h"
-#include "tls/tls.h"
+#include "tls/file.h"
+#include "tls/policy.h"
+#include "tls/rule_files.h"
 
 #define KEY_BYTES 160
 
@@ -62,10 +64,11 @@ static void check_warn_of_expiry(struct lb_config_notices *notices, const struct
 
 	for (size_t i = 0; i < expiries->count; i++) {
 		const struct lb_expiry *e = &expiries->all[i];
-		struct lb_tls_problem problem = {.key = e->key, .item = e->item};
+		struct lb_tls_problem problem;
 
 		if (!lb_expiry_is_due(e, now))
 			continue;
+		problem = (struct lb_tls_problem){.key = e->key, .item = e->item};
 		lb_expiry_describe(e, now, problem.text, sizeof(problem.text));
 		check_tls_complain(notices, at, LB_CONFIG_WARNING, &problem);
 	}
@@ -82,14 +85,16 @@ static int check_note_files(struct lb_dated_files *files, const struct lb_expiri
 	for (size_t i = 0; i < expiries->count; i++) {
 		const char *path = expiries->all[i].path;
 		struct lb_dated_file *file = &files->all[files->count];
+		const struct lb_tls_file *read = lb_tls_file_get(path);
 
 		file->end = expiries->all[i].end;
 		if (!file->end)
 			continue;
 		files->count++;
 		file->path = strdup(path);
-		if (!file->path || lb_tls_context_digest(&path, 1, file->digest))
+		if (!file->path || !read)
 			return -ENOMEM;
+		memcpy(file->digest, read->digest, sizeof(file->digest));
 	}
 	return 0;
 }
@@ -104,26 +109,27 @@ static void check_warn_of_distrust(struct lb_config_notices *notices, const stru
 	check_tls_complain(notices, at, LB_CONFIG_WARNING, &problem);
 }
 
-/*
- * Both functions take the digest before the files are read. A file that changes in between then
- * differs at the next reload.
- */
 static void check_towards_clients(struct lb_rule_config *rule, const struct position *at,
 				  struct lb_config_notices *notices)
 {
-	LB_AUTO(lb_tls_free) struct lb_tls *tls = NULL;
 	struct lb_tls_problem problem = LB_TLS_PROBLEM_NONE;
+	const struct lb_tls_rule_files *files = NULL;
+	SSL_CTX *ctx = NULL;
+	int err;
 
 	if (!rule->tls.enabled || rule->shares_tls)
 		return;
-	if (lb_tls_digest(&rule->tls, rule->tls.files))
-		notices->out_of_memory = true;
-	if (lb_tls_new(&tls, rule, NULL, NULL, &problem) == -EINVAL)
+	err = lb_tls_policy_try_for_clients(&ctx, &rule->tls, &problem);
+	err = err ?: lb_tls_rule_files_get(&files, ctx, &rule->tls, &problem);
+	if (err == -EINVAL)
 		check_tls_complain(notices, at, LB_CONFIG_ERROR, &problem);
-	if (!tls)
+	else if (err)
+		notices->out_of_memory = true;
+	if (err)
 		return;
-	check_warn_of_expiry(notices, at, lb_tls_expiries(tls));
-	if (check_note_files(&rule->tls.dated, lb_tls_expiries(tls)))
+	memcpy(rule->tls.files, files->digest, sizeof(rule->tls.files));
+	check_warn_of_expiry(notices, at, &files->expiries);
+	if (check_note_files(&rule->tls.dated, &files->expiries))
 		notices->out_of_memory = true;
 }
 
@@ -154,7 +160,7 @@ static void check_towards_backends(struct lb_backend_tls_config *config, const s
 		notices->out_of_memory = true;
 	if (lb_backend_tls_digest(config, config->files))
 		notices->out_of_memory = true;
-	if (lb_backend_tls_new(&tls, config, !config->ignore_verify, &problem) == -EINVAL)
+	if (lb_backend_tls_try(&tls, config, &problem) == -EINVAL)
 		check_tls_complain(notices, at, LB_CONFIG_ERROR, &problem);
 	if (!tls)
 		return;
@@ -215,6 +221,7 @@ void lb_tls_check(struct lb_config *config, const struct lb_yaml_node *root,
 {
 	const struct lb_yaml_node *rules = lb_yaml_get(root, "rules");
 	struct all all = {.config = config};
+	LB_TLS_LOAD(load);
 
 	for (size_t i = 0; i < config->rules_count; i++)
 		lb_config_each_part(&config->rules[i], i, lb_yaml_at(rules, i), notices, check_rule,

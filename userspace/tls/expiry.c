@@ -12,6 +12,8 @@
 
 #include "base/array.h"
 #include "base/plural.h"
+#include "tls/identity.h"
+#include "tls/trust.h"
 
 #define HOUR_S 3600
 #define DAY_S  86400
@@ -94,14 +96,13 @@ static int expiry_list_identity(struct lb_expiries *list, const X509 *own, STACK
 	return err;
 }
 
-/* <objects> have <count> authorities, of which <last> is the last to expire. */
-static int expiry_list_authorities(struct lb_expiries *list, STACK_OF(X509_OBJECT) * objects,
-				   uint32_t count, const X509 *last)
+static int expiry_list_authorities(struct lb_expiries *list, const struct lb_tls_trust *trust)
 {
+	STACK_OF(X509_OBJECT) *objects = trust->objects;
 	int err = 0;
 
-	if (count > LB_EXPIRY_AUTHORITIES_MAX)
-		return expiry_list(list, last, LB_CERTIFICATE_AUTHORITY, count);
+	if (trust->authorities > LB_EXPIRY_AUTHORITIES_MAX)
+		return expiry_list(list, trust->last, LB_CERTIFICATE_AUTHORITY, trust->authorities);
 	for (int i = 0; i < sk_X509_OBJECT_num(objects) && !err; i++) {
 		const X509 *cert = X509_OBJECT_get0_X509(sk_X509_OBJECT_value(objects, i));
 
@@ -110,59 +111,35 @@ static int expiry_list_authorities(struct lb_expiries *list, STACK_OF(X509_OBJEC
 	return err;
 }
 
-int lb_expiry_add_identity(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expiry_peer peer,
-			   const char *key, size_t item, const char *path)
+int lb_expiry_add_identity(struct lb_expiries *list, const struct lb_tls_identity *id,
+			   enum lb_expiry_peer peer, const char *key, size_t item, const char *path)
 {
 	static const char *const effects[] = {"clients refuse it", "backends refuse it"};
-	const X509 *own = SSL_CTX_get0_certificate(ctx), *first = own;
-	struct lb_expiry e = {key, item, (char *)path, NULL, effects[peer], 0, 0};
-	STACK_OF(X509) *chain = NULL;
+	struct lb_expiry e = {key, item, (char *)path, NULL, effects[peer], 0, id->first_end};
 
-	e.end = lb_expiry_seconds(X509_get0_notAfter(own));
-	(void)SSL_CTX_get0_chain_certs(ctx, &chain);
-	for (int i = 0; i < sk_X509_num(chain); i++) {
-		int64_t end = lb_expiry_seconds(X509_get0_notAfter(sk_X509_value(chain, i)));
-
-		if (end && end < e.end) {
-			first = sk_X509_value(chain, i);
-			e.end = end;
-		}
-	}
 	if (!e.end)
 		return 0;
 	e.warn = e.end - SOON_S;
-	e.what = first == own ? strdup("a certificate")
-			      : expiry_with_name("a certificate of the chain (",
-						 X509_get_subject_name(first), ")");
-	return expiry_add(list, &e) ?: expiry_list_identity(list, own, chain, peer);
+	e.what = id->first == id->cert ? strdup("a certificate")
+				       : expiry_with_name("a certificate of the chain (",
+							  X509_get_subject_name(id->first), ")");
+	return expiry_add(list, &e) ?: expiry_list_identity(list, id->cert, id->chain, peer);
 }
 
 /* Counts when the last of the authorities expires. */
-static int expiry_add_authorities(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expiry_peer peer,
-				  const char *key, const char *path)
+static int expiry_add_authorities(struct lb_expiries *list, const struct lb_tls_trust *trust,
+				  enum lb_expiry_peer peer, const char *key, const char *path)
 {
 	static const char *const effects[] = {"every client is refused",
 					      "every backend is refused"};
-	STACK_OF(X509_OBJECT) *objects = X509_STORE_get0_objects(SSL_CTX_get_cert_store(ctx));
 	struct lb_expiry e = {key, SIZE_MAX, (char *)path, NULL, effects[peer], 0, 0};
-	const X509 *last = NULL;
-	uint32_t count = 0;
 
-	for (int i = 0; i < sk_X509_OBJECT_num(objects); i++) {
-		const X509 *cert = X509_OBJECT_get0_X509(sk_X509_OBJECT_value(objects, i));
-		int64_t end = cert ? lb_expiry_seconds(X509_get0_notAfter(cert)) : 0;
-
-		count += cert != NULL;
-		if (end > e.end) {
-			last = cert;
-			e.end = end;
-		}
-	}
-	if (!last)
+	if (!trust->last)
 		return 0;
+	e.end = lb_expiry_seconds(X509_get0_notAfter(trust->last));
 	e.warn = e.end - SOON_S;
-	e.what = expiry_with_name("the authority (", X509_get_subject_name(last), ")");
-	return expiry_add(list, &e) ?: expiry_list_authorities(list, objects, count, last);
+	e.what = expiry_with_name("the authority (", X509_get_subject_name(trust->last), ")");
+	return expiry_add(list, &e) ?: expiry_list_authorities(list, trust);
 }
 
 /* --- revocation lists ------------------------------------------------------------------------- */
@@ -259,12 +236,11 @@ static const X509_CRL *expiry_find_first(STACK_OF(X509_CRL) * lists)
  * Counts when the first of the lists expires. Of several lists of one authority the newest counts.
  * Also notes an authority without a list.
  */
-static int expiry_add_revocations(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expiry_peer peer,
-				  const char *key, const char *path)
+static int expiry_add_revocations(struct lb_expiries *list, STACK_OF(X509_OBJECT) * objects,
+				  enum lb_expiry_peer peer, const char *key, const char *path)
 {
 	static const char *const effects[] = {"clients with its certificates are refused",
 					      "backends with its certificates are refused"};
-	STACK_OF(X509_OBJECT) *objects = X509_STORE_get0_objects(SSL_CTX_get_cert_store(ctx));
 	__attribute__((cleanup(expiry_free_lists))) STACK_OF(X509_CRL) *lists =
 		expiry_collect_lists(objects);
 	struct lb_expiry e = {key, SIZE_MAX, (char *)path, NULL, effects[peer], 0, 0};
@@ -290,16 +266,17 @@ static int expiry_add_revocations(struct lb_expiries *list, SSL_CTX *ctx, enum l
 	return expiry_add(list, &e);
 }
 
-int lb_expiry_add_trust(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expiry_peer peer,
-			const char *ca, const char *crl)
+int lb_expiry_add_trust(struct lb_expiries *list, const struct lb_tls_trust *trust,
+			enum lb_expiry_peer peer, const char *ca, const char *crl)
 {
 	bool clients = peer == LB_EXPIRY_CLIENTS;
-	int err =
-		ca ? expiry_add_authorities(list, ctx, peer, clients ? "client_ca" : "ca", ca) : 0;
+	int err = ca ? expiry_add_authorities(list, trust, peer, clients ? "client_ca" : "ca", ca)
+		     : 0;
 
 	if (err || !ca || !crl)
 		return err;
-	return expiry_add_revocations(list, ctx, peer, clients ? "client_crl" : "crl", crl);
+	return expiry_add_revocations(list, trust->objects, peer, clients ? "client_crl" : "crl",
+				      crl);
 }
 
 int lb_expiry_add_staple(struct lb_expiries *list, int64_t begin, int64_t end, size_t item,

@@ -12,6 +12,9 @@
 
 #include <openssl/ssl.h>
 
+struct lb_tls_identity;
+struct lb_tls_trust;
+
 /* One file. Times are in seconds since 1970. */
 struct lb_expiry {
 	const char *key; /* in the configuration, such as "client_crl" */
@@ -60,13 +63,14 @@ enum lb_expiry_peer {
  * The functions below add what they find to <list>, and return 0 or -ENOMEM. <key>, <item> and
  * <path> describe the file.
  *
- * lb_expiry_add_identity(): the certificate of <ctx> and its chain, which <peer> verify.
+ * lb_expiry_add_identity(): the certificate of <id> and its chain, which <peer> verify.
  */
-int lb_expiry_add_identity(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expiry_peer peer,
-			   const char *key, size_t item, const char *path);
-/* The authorities and revocation lists by which <ctx> verifies <peer>. NULL: no such file. */
-int lb_expiry_add_trust(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expiry_peer peer,
-			const char *ca, const char *crl);
+int lb_expiry_add_identity(struct lb_expiries *list, const struct lb_tls_identity *id,
+			   enum lb_expiry_peer peer, const char *key, size_t item,
+			   const char *path);
+/* The authorities and revocation lists by which <trust> verifies <peer>. NULL: no such file. */
+int lb_expiry_add_trust(struct lb_expiries *list, const struct lb_tls_trust *trust,
+			enum lb_expiry_peer peer, const char *ca, const char *crl);
 /* An OCSP response that is valid from <begin> to <end>. */
 int lb_expiry_add_staple(struct lb_expiries *list, int64_t begin, int64_t end, size_t item,
 			 const char *path);

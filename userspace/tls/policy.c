@@ -12,10 +12,13 @@
 
 #include <openssl/core_names.h>
 #include <openssl/err.h>
+#include <openssl/pem.h>
 
 #include "base/cleanup.h"
 #include "config/cipher_name.h"
 #include "config/tls_files.h"
+#include "tls/cache.h"
+#include "tls/file.h"
 
 /* Mozilla's intermediate list of 2024 (version 5.7), without DHE: it costs ten times ECDHE. */
 #define CIPHERS                                                      \
@@ -131,6 +134,26 @@ static EVP_PKEY *policy_named_dh(const char *name)
 	return dh;
 }
 
+static int policy_read_dh(const char *path, EVP_PKEY **ret, struct lb_tls_problem *problem)
+{
+	const struct lb_tls_file *file = lb_tls_file_get(path);
+	LB_AUTO(lb_tls_pem_close) struct lb_tls_pem pem = {0};
+	int err = file ? lb_tls_pem_open(&pem, file, "dhparam", problem) : -ENOMEM;
+	const unsigned char *at;
+	unsigned char *der = NULL;
+	long size = 0;
+
+	if (err)
+		return err;
+	if (PEM_bytes_read_bio(&der, &size, NULL, PEM_STRING_DHPARAMS, pem.bio,
+			       lb_tls_pem_no_passphrase, NULL) != 1)
+		return lb_tls_pem_complain(&pem, "holds no PEM DH parameters");
+	at = der;
+	*ret = d2i_KeyParams(EVP_PKEY_DH, NULL, &at, size);
+	OPENSSL_free(der);
+	return *ret ? 0 : lb_tls_pem_complain(&pem, "the DH parameters are broken");
+}
+
 static int policy_set_dh(SSL_CTX *ctx, const struct lb_tls_config *config,
 			 struct lb_tls_problem *problem)
 {
@@ -141,7 +164,7 @@ static int policy_set_dh(SSL_CTX *ctx, const struct lb_tls_config *config,
 	if (!strcmp(config->dhparam, "auto"))
 		return SSL_CTX_set_dh_auto(ctx, 1) == 1 ? 0 : -ENOMEM;
 	if (path)
-		err = lb_tls_context_read_dh("dhparam", path, &dh, problem);
+		err = policy_read_dh(path, &dh, problem);
 	else
 		dh = policy_named_dh(config->dhparam);
 	if (!dh)
@@ -170,6 +193,64 @@ int lb_tls_policy_for_clients(SSL_CTX *ctx, const struct lb_tls_config *config,
 	}
 	err = policy_apply(ctx, &policy, problem);
 	return err || !config->dhparam ? err : policy_set_dh(ctx, config, problem);
+}
+
+struct trial {
+	const struct lb_tls_config *clients; /* NULL: the policy is for backends */
+	const struct lb_tls_policy_config *policy;
+	struct lb_tls_problem *problem;
+};
+
+static int policy_make_trial(void *object, const void *arg)
+{
+	const struct trial *t = arg;
+	SSL_CTX **ctx = object;
+
+	*ctx = lb_tls_context_new(t->clients ? TLS_server_method() : TLS_client_method());
+	if (!*ctx)
+		return -ENOMEM;
+	return t->clients ? lb_tls_policy_for_clients(*ctx, t->clients, t->problem)
+			  : lb_tls_policy_for_backends(*ctx, t->policy, t->problem);
+}
+
+static void policy_fini_trial(void *object)
+{
+	SSL_CTX_free(*(SSL_CTX **)object);
+}
+
+/* The id has all that OpenSSL may refuse, or that sets the security level. */
+static int policy_try(SSL_CTX **ret, const struct trial *t)
+{
+	static const struct lb_tls_cache_kind kind = {sizeof(SSL_CTX *), true, policy_make_trial,
+						      policy_fini_trial};
+	LB_AUTO(lb_tls_cache_id_fini) struct lb_tls_cache_id id = {0};
+	SSL_CTX **ctx;
+	int err;
+
+	lb_tls_cache_id_add_number(&id, !t->clients);
+	lb_tls_cache_id_add_number(&id, t->policy->min_version);
+	lb_tls_cache_id_add_number(&id, t->policy->max_version);
+	lb_tls_cache_id_add_text(&id, t->policy->ciphers);
+	lb_tls_cache_id_add_text(&id, t->policy->groups);
+	lb_tls_cache_id_add_text(&id, t->clients ? t->clients->dhparam : NULL);
+	if (id.has_failed)
+		return -ENOMEM;
+	ctx = lb_tls_cache_get(&kind, id.bytes, id.size, t, &err);
+	if (ctx)
+		*ret = *ctx;
+	return err;
+}
+
+int lb_tls_policy_try_for_clients(SSL_CTX **ret, const struct lb_tls_config *config,
+				  struct lb_tls_problem *problem)
+{
+	return policy_try(ret, &(struct trial){config, &config->policy, problem});
+}
+
+int lb_tls_policy_try_for_backends(SSL_CTX **ret, const struct lb_tls_policy_config *config,
+				   struct lb_tls_problem *problem)
+{
+	return policy_try(ret, &(struct trial){NULL, config, problem});
 }
 
 int lb_tls_alpn_init(struct lb_tls_alpn *alpn, char *const *names, size_t count)

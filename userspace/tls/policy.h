@@ -15,6 +15,15 @@ int lb_tls_policy_for_clients(SSL_CTX *ctx, const struct lb_tls_config *config,
 int lb_tls_policy_for_backends(SSL_CTX *ctx, const struct lb_tls_policy_config *config,
 			       struct lb_tls_problem *problem);
 
+/*
+ * Both get a context to which the block was applied, to check files against. It makes no
+ * connection, and is borrowed from the load (cache.h). They return the same as the functions above.
+ */
+int lb_tls_policy_try_for_clients(SSL_CTX **ret, const struct lb_tls_config *config,
+				  struct lb_tls_problem *problem);
+int lb_tls_policy_try_for_backends(SSL_CTX **ret, const struct lb_tls_policy_config *config,
+				   struct lb_tls_problem *problem);
+
 /* Application protocols as ALPN lists them: each name follows a byte with its length. */
 struct lb_tls_alpn {
 	unsigned char *list; /* for free(3) */

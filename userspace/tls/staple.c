@@ -7,12 +7,15 @@
 
 #include <errno.h>
 #include <stdlib.h>
+#include <string.h>
 #include <time.h>
 
 #include <openssl/ocsp.h>
 
 #include "base/cleanup.h"
+#include "tls/cache.h"
 #include "tls/expiry.h"
+#include "tls/file.h"
 
 #define CLOCK_SKEW_S 300
 #define BYTES_MAX    65535 /* a response must fit into a handshake message of reasonable size */
@@ -52,11 +55,8 @@ int lb_tls_staple_send(const struct lb_tls_staple *s, SSL *ssl)
  * Returns the certificate of the authority that has issued <cert>. NULL: the chain does not have
  * it.
  */
-static X509 *staple_find_issuer(SSL_CTX *ctx, X509 *cert)
+static X509 *staple_find_issuer(STACK_OF(X509) * chain, X509 *cert)
 {
-	STACK_OF(X509) *chain = NULL;
-
-	(void)SSL_CTX_get0_chain_certs(ctx, &chain);
 	for (int i = 0; i < sk_X509_num(chain); i++)
 		if (X509_check_issued(sk_X509_value(chain, i), cert) == X509_V_OK)
 			return sk_X509_value(chain, i);
@@ -85,12 +85,13 @@ static bool staple_is_about(OCSP_CERTID *id, X509 *cert, X509 *issuer)
 }
 
 /*
- * Returns what is wrong with the certificate of <ctx> according to <basic>. NULL: the certificate
+ * Returns what is wrong with the certificate of <id> according to <basic>. NULL: the certificate
  * is good.
  */
-static const char *staple_check(struct lb_tls_staple *s, OCSP_BASICRESP *basic, SSL_CTX *ctx)
+static const char *staple_check(struct lb_tls_staple *s, OCSP_BASICRESP *basic,
+				const struct lb_tls_identity *id)
 {
-	X509 *cert = SSL_CTX_get0_certificate(ctx), *issuer = staple_find_issuer(ctx, cert);
+	X509 *cert = id->cert, *issuer = staple_find_issuer(id->chain, cert);
 
 	for (int i = 0; i < OCSP_resp_count(basic); i++) {
 		OCSP_SINGLERESP *single = OCSP_resp_get0(basic, i);
@@ -116,7 +117,7 @@ static const char *staple_check(struct lb_tls_staple *s, OCSP_BASICRESP *basic, 
 }
 
 /* Parses and checks the response in <s>. Returns 0, or -EINVAL with *problem filled in. */
-static int staple_take(struct lb_tls_staple *s, SSL_CTX *ctx, const char *path,
+static int staple_take(struct lb_tls_staple *s, const struct lb_tls_identity *id, const char *path,
 		       struct lb_tls_problem *problem)
 {
 	__attribute__((cleanup(staple_free_response))) OCSP_RESPONSE *response = NULL;
@@ -133,37 +134,52 @@ static int staple_take(struct lb_tls_staple *s, SSL_CTX *ctx, const char *path,
 	basic = OCSP_response_get1_basic(response);
 	if (!basic)
 		return staple_complain(problem, path, "is an OCSP response of an unknown kind");
-	wrong = staple_check(s, basic, ctx);
+	wrong = staple_check(s, basic, id);
 	return wrong ? staple_complain(problem, path, wrong) : 0;
 }
 
-int lb_tls_staple_new(struct lb_tls_staple **ret, SSL_CTX *ctx, const char *path,
-		      struct lb_tls_problem *problem)
-{
-	LB_AUTO(lb_tls_staple_free) struct lb_tls_staple *s = calloc(1, sizeof(*s));
-	int err;
+struct reading {
+	const struct lb_tls_identity *id;
+	const struct lb_tls_file *file;
+	struct lb_tls_problem *problem;
+};
 
-	if (!s)
+static int staple_make(void *object, const void *arg)
+{
+	struct lb_tls_staple *s = object;
+	const struct reading *r = arg;
+	int err = lb_tls_file_check(r->file, "ocsp", r->problem);
+
+	if (err)
+		return err;
+	if (r->file->size > BYTES_MAX)
+		return staple_complain(r->problem, r->file->path, "is too large");
+	s->data = malloc(r->file->size + 1);
+	if (!s->data)
 		return -ENOMEM;
-	err = lb_tls_context_read("ocsp", path, &s->data, &s->size, problem);
-	if (err)
-		return err;
-	if (s->size > BYTES_MAX)
-		return staple_complain(problem, path, "is too large");
-	err = staple_take(s, ctx, path, problem);
-	if (err)
-		return err;
-	*ret = LB_TAKE_PTR(s);
-	return 0;
+	memcpy(s->data, r->file->data, r->file->size);
+	s->size = (long)r->file->size;
+	return staple_take(s, r->id, r->file->path, r->problem);
 }
 
-void lb_tls_staple_free(struct lb_tls_staple **ps)
+static void staple_fini(void *object)
 {
-	struct lb_tls_staple *s = *ps;
+	free(((struct lb_tls_staple *)object)->data);
+}
 
-	if (!s)
-		return;
-	*ps = NULL;
-	free(s->data);
-	free(s);
+int lb_tls_staple_get(const struct lb_tls_staple **ret, const struct lb_tls_identity *id,
+		      const char *path, struct lb_tls_problem *problem)
+{
+	static const struct lb_tls_cache_kind kind = {sizeof(**ret), false, staple_make,
+						      staple_fini};
+	const struct reading r = {id, lb_tls_file_get(path), problem};
+	uint8_t digests[2][LB_FILES_DIGEST_BYTES];
+	int err;
+
+	if (!r.file)
+		return -ENOMEM;
+	memcpy(digests[0], id->digest, sizeof(digests[0]));
+	memcpy(digests[1], r.file->digest, sizeof(digests[1]));
+	*ret = lb_tls_cache_get(&kind, digests, sizeof(digests), &r, &err);
+	return err;
 }

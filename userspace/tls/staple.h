@@ -7,7 +7,7 @@
 #ifndef LB_TLS_STAPLE_H
 #define LB_TLS_STAPLE_H
 
-#include "tls/context.h"
+#include "tls/identity.h"
 
 /* Times are in seconds since 1970. */
 struct lb_tls_staple {
@@ -18,15 +18,13 @@ struct lb_tls_staple {
 };
 
 /*
- * Reads the OCSP response in <path> (DER) for the certificate of <ctx>. Reads a file, so workers
- * must not call it. Returns 0, -ENOMEM, or -EINVAL with *problem filled in: the response is
+ * Gets the OCSP response in <path> (DER) for the certificate of <id>. *ret is borrowed from the
+ * load (cache.h). Returns 0, -ENOMEM, or -EINVAL with *problem filled in: the response is
  * malformed, is for another certificate, or does not say that the certificate is good.
  */
-int lb_tls_staple_new(struct lb_tls_staple **ret, SSL_CTX *ctx, const char *path,
-		      struct lb_tls_problem *problem);
+int lb_tls_staple_get(const struct lb_tls_staple **ret, const struct lb_tls_identity *id,
+		      const char *path, struct lb_tls_problem *problem);
 /* Adds the response to the handshake of <ssl>. Returns the result for a status callback. */
 int lb_tls_staple_send(const struct lb_tls_staple *s, SSL *ssl);
-/* Does nothing if *s is NULL. */
-void lb_tls_staple_free(struct lb_tls_staple **s);
 
 #endif

@@ -27,13 +27,14 @@
 #include "base/bytes.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
-#include "config/tls_files.h"
-#include "tls/certificates.h"
-#include "tls/expiry.h"
+#include "tls/cache.h"
+#include "tls/file.h"
 #include "tls/policy.h"
 #include "tls/resumption.h"
+#include "tls/rule_files.h"
 #include "tls/shared_tickets.h"
 #include "tls/tickets.h"
+#include "tls/trust.h"
 
 /* Of `verify_depth`, and of OpenSSL. */
 #define DEPTH_DEFAULT 100
@@ -43,13 +44,12 @@ struct lb_tls {
 	/* Session id context: a digest of what clients are asked for. See tls_digest_context(). */
 	unsigned char context[LB_TLS_CONTEXT_BYTES];
 	SSL_CTX *ctx;
-	struct lb_tls_certificates certificates;
+	const struct lb_tls_rule_files *files; /* with a reference */
 	struct lb_tls_tickets *tickets; /* this rule's own ticket keys; NULL: <secrets> are used */
 	struct lb_tls_secrets *secrets; /* for ticket keys of all nodes; borrowed; NULL: not used */
 	struct lb_tls_alpn alpn;
 	enum lb_other_alpn other_alpn;
-	struct lb_expiries expiries; /* of all files */
-	bool gives_tickets;          /* in TLS 1.3, a session in the cache needs one too */
+	bool gives_tickets; /* in TLS 1.3, a session in the cache needs one too */
 };
 
 static pthread_once_t once = PTHREAD_ONCE_INIT;
@@ -89,7 +89,7 @@ static bool tls_serves_hello(const struct lb_tls *tls, SSL *ssl)
 		r = lb_read_vector(&r, 2);
 		lb_read_bytes(&r, name, r.left < sizeof(name) ? r.left : 0);
 	}
-	return lb_tls_certificates_serve(&tls->certificates, name);
+	return lb_tls_certificates_serve(&tls->files->certificates, name);
 }
 
 /*
@@ -241,7 +241,7 @@ static int tls_digest_context(struct lb_tls *tls, const struct lb_rule_config *r
 	memset(&asked, 0, sizeof(asked));
 	asked.auth = (int)rule->tls.client_auth;
 	asked.depth = rule->tls.policy.verify_depth;
-	if (lb_tls_context_digest(files, LB_ARRAY_SIZE(files), asked.files) ||
+	if (lb_tls_file_digest_for_tickets(files, LB_ARRAY_SIZE(files), asked.files) ||
 	    EVP_Digest(rule->name, strlen(rule->name), asked.name, NULL, EVP_sha256(), NULL) != 1 ||
 	    EVP_Digest(&asked, size, tls->context, NULL, EVP_sha256(), NULL) != 1)
 		return -ENOMEM;
@@ -264,27 +264,15 @@ static void tls_set_tickets(SSL_CTX *ctx, const struct lb_tls_config *config)
 		SSL_CTX_set_options(ctx, SSL_OP_NO_TICKET);
 }
 
-static bool tls_asks_clients(const struct lb_tls_config *config)
+static int tls_ask_clients(SSL_CTX *ctx, const struct lb_tls_trust *trust,
+			   const struct lb_tls_config *config)
 {
-	return config->client_ca && config->client_auth != LB_CLIENT_AUTH_NONE;
-}
+	STACK_OF(X509_NAME) *names = lb_tls_trust_names(trust);
 
-static int tls_set_clients(SSL_CTX *ctx, const struct lb_tls_config *config,
-			   struct lb_tls_problem *problem)
-{
-	STACK_OF(X509_NAME) * names;
-	int err;
-
-	if (!tls_asks_clients(config))
-		return 0;
-	err = lb_tls_context_trust(ctx, "client_ca", config->client_ca, "client_crl",
-				   config->client_crl, problem);
-	if (err)
-		return err;
-	names = lb_tls_context_authorities(ctx);
 	if (!names)
 		return -ENOMEM;
 	SSL_CTX_set_client_CA_list(ctx, names);
+	SSL_CTX_set1_cert_store(ctx, trust->store);
 	SSL_CTX_set_verify(ctx,
 			   SSL_VERIFY_PEER | (config->client_auth == LB_CLIENT_AUTH_REQUIRED
 						      ? SSL_VERIFY_FAIL_IF_NO_PEER_CERT
@@ -311,9 +299,12 @@ static int tls_make_context(struct lb_tls *tls, const struct lb_tls_config *conf
 	problem->item = SIZE_MAX;
 	err = lb_tls_policy_for_clients(ctx, config, problem);
 	if (!err)
-		err = lb_tls_certificates_load(&tls->certificates, ctx, config, &tls->expiries,
-					       problem);
-	return err ?: tls_set_clients(ctx, config, problem);
+		err = lb_tls_rule_files_get(&tls->files, ctx, config, problem);
+	if (err)
+		return err;
+	lb_tls_cache_hold(tls->files);
+	lb_tls_certificates_use(&tls->files->certificates, ctx);
+	return tls->files->trust ? tls_ask_clients(ctx, tls->files->trust, config) : 0;
 }
 
 /*
@@ -355,6 +346,7 @@ int lb_tls_new(struct lb_tls **ret, const struct lb_rule_config *rule, const str
 	       struct lb_tls_secrets *secrets, struct lb_tls_problem *problem)
 {
 	LB_AUTO(lb_tls_free) struct lb_tls *tls = calloc(1, sizeof(*tls));
+	LB_TLS_LOAD(load);
 	int err;
 
 	if (!tls)
@@ -374,9 +366,6 @@ int lb_tls_new(struct lb_tls **ret, const struct lb_rule_config *rule, const str
 		lb_tls_context_complain(problem, "session_tickets", "no random keys");
 	if (!err)
 		err = tls_make_context(tls, &rule->tls, problem);
-	if (!err && tls_asks_clients(&rule->tls))
-		err = lb_expiry_add_trust(&tls->expiries, tls->ctx, LB_EXPIRY_CLIENTS,
-					  rule->tls.client_ca, rule->tls.client_crl);
 	if (err)
 		return err;
 	*ret = LB_TAKE_PTR(tls);
@@ -399,8 +388,7 @@ void lb_tls_free(struct lb_tls **ptls)
 	if (__atomic_sub_fetch(&tls->holders, 1, __ATOMIC_ACQ_REL))
 		return;
 	SSL_CTX_free(tls->ctx);
-	lb_tls_certificates_fini(&tls->certificates);
-	lb_expiries_fini(&tls->expiries);
+	lb_tls_cache_drop(tls->files);
 	lb_tls_tickets_free(&tls->tickets);
 	free(tls->alpn.list);
 	free(tls);
@@ -518,24 +506,20 @@ int lb_tls_give_ticket(SSL *ssl)
 
 int64_t lb_tls_expiry(const struct lb_tls *tls)
 {
-	return tls->certificates.expiry;
+	return tls->files->certificates.expiry;
 }
 
 int64_t lb_tls_staple_end(const struct lb_tls *tls)
 {
-	return tls->certificates.staple_expiry;
+	return tls->files->certificates.staple_expiry;
 }
 
 const struct lb_expiries *lb_tls_expiries(const struct lb_tls *tls)
 {
-	return &tls->expiries;
+	return &tls->files->expiries;
 }
 
-int lb_tls_digest(const struct lb_tls_config *config, uint8_t digest[LB_FILES_DIGEST_BYTES])
+bool lb_tls_has_same_files(const struct lb_tls *tls, const struct lb_tls_config *config)
 {
-	const char *const paths[] = {config->client_ca, config->client_crl,
-				     lb_config_dhparam_file(config)};
-
-	return lb_tls_certificates_digest(config, digest)
-		       ?: lb_tls_context_digest_more(paths, LB_ARRAY_SIZE(paths), digest);
+	return !memcmp(tls->files->digest, config->files, sizeof(config->files));
 }

@@ -31,8 +31,8 @@ struct lb_tls *lb_tls_hold(struct lb_tls *tls);
 /* Drops a reference. The last one frees *tls. Does nothing if *tls is NULL. */
 void lb_tls_free(struct lb_tls **tls);
 
-/* Digest of all files that <config> names: see lb_tls_context_digest(). Returns 0 or -ENOMEM. */
-int lb_tls_digest(const struct lb_tls_config *config, uint8_t digest[LB_FILES_DIGEST_BYTES]);
+/* Whether <tls> was made of the files whose digest <config> has. */
+bool lb_tls_has_same_files(const struct lb_tls *tls, const struct lb_tls_config *config);
 
 /*
  * Creates the server side of a TLS connection over <fd>, which the caller still has to close.

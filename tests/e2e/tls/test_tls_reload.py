@@ -94,6 +94,27 @@ def test_a_certificate_is_replaced_ten_times_and_no_handshake_fails(net, start, 
     d.stop()
 
 
+def test_a_file_that_keeps_its_size_and_time_is_renewed(net, start, echo, ca, folder):
+    """Its twin has the same content at first, and must keep it."""
+    texts = [(p.cert.read_text() + p.key.read_text()).ljust(4000)
+             for p in (ca.issue("*.example", cn=cn) for cn in ("old", "new"))]
+    for name in ("a", "b"):
+        (folder / name).write_text(texts[0])
+    d = start({"certificates": [{"cert": str(folder / n), "names": [f"{n}.example"]}
+                                for n in ("a", "b")]})
+    context = tls.client_context(ca.cert)
+    context.check_hostname = False
+    before = (folder / "a").stat()
+    for text, wanted in ((texts[1], "new"), (texts[0], "old")):
+        (folder / "a").write_text(text)
+        os.utime(folder / "a", ns=(before.st_atime_ns, before.st_mtime_ns))
+        assert reload(d).count("has changed, and expires") == 1
+        for name, cn in (("a", wanted), ("b", "old")):
+            with tls.connect(net, AT, context, name=f"{name}.example") as c:
+                assert common_name(c) == cn
+    d.stop()
+
+
 def test_files_that_do_not_belong_together_keep_the_old_ones_in_force(net, start, echo, ca, folder):
     first, second = (ca.issue("app.example", cn=n) for n in ("first", "second"))
     kept = put(first, folder / "own")
