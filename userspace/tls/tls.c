@@ -480,6 +480,11 @@ bool lb_tls_accepts_client(const struct lb_tls *tls, const SSL *ssl, const char 
 					      : !(mode & SSL_VERIFY_FAIL_IF_NO_PEER_CERT);
 }
 
+bool lb_tls_owes_ticket(const SSL *ssl)
+{
+	return SSL_version(ssl) >= TLS1_3_VERSION && SSL_get_ex_data(ssl, owing_index);
+}
+
 int lb_tls_give_ticket(SSL *ssl)
 {
 	struct lb_tls *tls = SSL_is_server(ssl) ? SSL_get_ex_data(ssl, owing_index) : NULL;

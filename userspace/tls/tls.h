@@ -52,6 +52,8 @@ bool lb_tls_asks_no_more(const struct lb_tls *tls, const struct lb_tls *than);
  * certificates. It is then accepted only if the files of authorities are the same as before.
  */
 bool lb_tls_accepts_client(const struct lb_tls *tls, const SSL *ssl, const char *name);
+/* Whether lb_tls_give_ticket() would send something. */
+bool lb_tls_owes_ticket(const SSL *ssl);
 /*
  * Sends the client its session ticket, unless it already has one. To be called after the handshake,
  * before anything is written. Returns 1 when done. Otherwise returns what SSL_do_handshake() did:

@@ -21,6 +21,8 @@
 #include "tcp/sockets/tls_relay.h"
 
 #include <errno.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
 #include <string.h>
 #include <sys/param.h>
 #include <sys/socket.h>
@@ -33,6 +35,7 @@
 #include "tls/batch.h"
 #include "tls/context.h"
 #include "tls/ktls.h"
+#include "tls/tls.h"
 
 #define RECORDS 8 /* TLS records in one read */
 #define ROUNDS  8 /* reads of one direction in one event-loop iteration */
@@ -437,16 +440,38 @@ static bool tls_pump_both(struct lb_pair *p, enum lb_pumped moved[2])
 	return more;
 }
 
+/*
+ * Whether <events> of <leg> make several small writes to the client: its ticket before the first
+ * answer, or close_notify behind the last one.
+ */
+static bool tls_writes_several(const struct lb_pair *p, unsigned int leg, uint32_t events)
+{
+	const struct lb_leg *client = &p->leg[LB_LEG_CLIENT];
+
+	if (leg != LB_LEG_BACKEND || !(events & EPOLLIN) || !client->tls.ssl || p->dir[leg].shut)
+		return false;
+	return events & EPOLLRDHUP || (!p->dir[leg].bytes && lb_tls_owes_ticket(client->tls.ssl));
+}
+
+/* Writes to a corked socket share packets. It must not stay corked beyond one event. */
+static void tls_cork_client(const struct lb_pair *p, int on)
+{
+	(void)setsockopt(p->leg[LB_LEG_CLIENT].watch.fd, IPPROTO_TCP, TCP_CORK, &on, sizeof(on));
+}
+
 static void tls_event(struct lb_pair *p, unsigned int leg, uint32_t events)
 {
 	enum lb_pumped moved[2];
-	bool more;
+	bool more, corks;
 
 	if (lb_tls_cut_is_on(p)) {
 		lb_tls_cut_event(p, leg, events);
 		return;
 	}
 	tls_note_events(p, leg, events);
+	corks = tls_writes_several(p, leg, events);
+	if (corks)
+		tls_cork_client(p, 1);
 	more = tls_pump_both(p, moved);
 	if (moved[0] == LB_PUMP_OUT_OF_MEMORY || moved[1] == LB_PUMP_OUT_OF_MEMORY) {
 		p->end(p, LB_REASON_FULL, false);
@@ -456,6 +481,8 @@ static void tls_event(struct lb_pair *p, unsigned int leg, uint32_t events)
 		if (p->dir[d].eof && !p->dir[d].shut && !p->leg[d ^ 1].tls.gone &&
 		    lb_carrier_holds_nothing(&p->dir[d]))
 			more |= !tls_finish(p, d);
+	if (corks)
+		tls_cork_client(p, 0);
 	if (tls_begin_end(p, moved)) {
 		lb_tls_cut_event(p, leg, 0);
 		return;
