@@ -20,9 +20,18 @@ class Row:
     ours: Result
 
 
+def is_noise(result: Result) -> bool:
+    """
+    The host's time includes that of the threads. If it seems less, other programs have used more
+    while the idle host was measured than during the turns.
+    """
+    return (min(result.cpu) <= 0
+            or statistics.median(result.cpu) < statistics.median(result.threads))
+
+
 def ratio(row: Row) -> str:
-    """Compares the turns of each round. A host's noise can outweigh a light workload."""
-    if min(row.theirs.cpu + row.ours.cpu) <= 0:
+    """Compares the turns of each round."""
+    if is_noise(row.theirs) or is_noise(row.ours):
         return "lost in noise"
     ratios = [ours / theirs for ours, theirs in zip(row.ours.cpu, row.theirs.cpu)]
     return bench_turns.spread(ratios, 2, " x")
@@ -35,9 +44,7 @@ def paths(row: Row) -> str:
 
 
 def median(values: list[float]) -> str:
-    """Noise can leave less than nothing when the idle host's time is subtracted."""
-    middle = statistics.median(values)
-    return f"{middle:,.0f}" if middle > 0 else "?"
+    return f"{statistics.median(values):,.0f}"
 
 
 def milliseconds(value: float) -> str:
@@ -49,7 +56,7 @@ def both(cell: Callable[[Result], str]) -> Callable[[Row], str]:
 
 
 COLUMNS: dict[str, Callable[[Row], str]] = {
-    "CPU, µs": both(lambda result: median(result.cpu)),
+    "CPU, µs": both(lambda result: "?" if is_noise(result) else median(result.cpu)),
     "ratio": ratio,
     "paths": paths,
     "in threads, µs": both(lambda result: median(result.threads)),

@@ -65,8 +65,9 @@ def test_the_table_has_the_ratios_within_each_round_and_names_other_contestants(
     assert text.startswith("| HAProxy 3.0 / layer4-lb | CPU, µs | ratio | paths |")
     assert text.splitlines()[2:] == [
         f"| everyday traffic, 100/s, 100 backends | 1,000 / 300 | 0.40 x (0.30-0.50) | {rest}",
-        "| UDP flows, 800/s, 8 backends (nginx 1.22 / layer4-lb) | 100 / 300 | lost in noise | "
+        "| UDP flows, 800/s, 8 backends (nginx 1.22 / layer4-lb) | ? / 300 | lost in noise | "
         + rest]
+    assert bench_table.is_noise(result("less than its threads", [15, 19, 100]))
 
 
 @pytest.mark.parametrize("core, mask", [(1, "2"), (31, "80000000"), (37, "20,00000000")])
