@@ -10,6 +10,7 @@
 
 #define DIGIT_BITS 6
 #define TOP        (LB_WHEEL_LEVELS - 1)
+#define FEW_TIMERS 4
 
 /* Distance to the last slot of the top level: one slot further is the slot of now_ms again. */
 #define HORIZON_MS ((uint64_t)(LB_WHEEL_SLOTS - 1) << (DIGIT_BITS * TOP))
@@ -178,6 +179,26 @@ struct lb_timer *lb_wheel_pop(struct lb_wheel *w)
 	return t;
 }
 
+/*
+ * When the slot that begins <at> needs the loop. An idle loop has few timers, and need not wake up
+ * only to move one of them to a lower level.
+ */
+static uint64_t wheel_slot_due_ms(const struct lb_wheel *w, size_t index, uint64_t at)
+{
+	uint64_t due_ms = at + (1ull << DIGIT_BITS * (index / LB_WHEEL_SLOTS));
+	unsigned count = 0;
+
+	lb_list_for_each (node, &w->slots[index]) {
+		const struct lb_timer *t = lb_container_of(node, struct lb_timer, node);
+
+		if (++count > FEW_TIMERS)
+			return at;
+		if (t->due_ms < due_ms)
+			due_ms = t->due_ms;
+	}
+	return due_ms;
+}
+
 uint64_t lb_wheel_next_ms(const struct lb_wheel *w)
 {
 	uint64_t at;
@@ -185,7 +206,7 @@ uint64_t lb_wheel_next_ms(const struct lb_wheel *w)
 
 	if (!lb_list_empty(&w->due))
 		return w->now_ms;
-	return wheel_next_slot(w, &index, &at) ? at : LB_WHEEL_NEVER;
+	return wheel_next_slot(w, &index, &at) ? wheel_slot_due_ms(w, index, at) : LB_WHEEL_NEVER;
 }
 
 void lb_wheel_check(const struct lb_wheel *w)
