@@ -70,6 +70,9 @@ struct {
 	__type(value, __u32); /* leg index */
 } lb_cookies SEC(".maps");
 
+/* A chunk of the gates has up to 2^gates_chunk_bits of them. */
+const volatile __u32 gates_chunk_bits = 13;
+
 /* The first chunk of the gates, one for each direction of a flow. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
@@ -293,7 +296,7 @@ static __always_inline bool verdict_redirect(struct __sk_buff *skb, struct lb_ga
 
 	/* <user_done> is read before the sink's write_seq, which must include those bytes. */
 	user_done = *(volatile __u64 *)&gate->user_done;
-	other = chunks_entry_of(&lb_gate_dir, 1u << LB_GATES_CHUNK_BITS, sink_index);
+	other = chunks_entry_of(&lb_gate_dir, 1u << gates_chunk_bits, sink_index);
 	if (!other || !verdict_sink_read(sink_index, &sink) || !sink.open)
 		return false;
 	if (gate->mode == LB_GATE_USER && user_done != gate->passed)
@@ -357,7 +360,7 @@ int sk_verdict(struct __sk_buff *skb)
 		return SK_DROP;
 	cookie = bpf_get_socket_cookie(skb);
 	index = bpf_map_lookup_elem(&lb_cookies, &cookie);
-	gate = index ? chunks_entry_of(&lb_gate_dir, 1u << LB_GATES_CHUNK_BITS, *index) : NULL;
+	gate = index ? chunks_entry_of(&lb_gate_dir, 1u << gates_chunk_bits, *index) : NULL;
 	source = skb->sk ? bpf_skc_to_tcp_sock(skb->sk) : NULL;
 	if (!gate || !source)
 		return SK_PASS;

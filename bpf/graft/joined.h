@@ -23,14 +23,7 @@
 
 /* The frame does not tell which path MTU its sender has learned, so pieces are small. */
 #define PIECE_BYTES IPV6_MTU_MIN
-/* Enough for 64 KB. The sender of a frame with more pieces has to repeat the rest. */
-#define PIECES_MAX 64u
-#define SUM_BYTES  256u /* bpf_csum_diff() of Linux 6.12 takes up to 512 */
-/*
- * So many CPUs can cut a frame at once, and a further frame is lost. A buffer for each CPU would
- * take 40 MiB with 512 of them, although new flows avoid an interface once it has needed one.
- */
-#define CUTS_MAX 8u
+#define SUM_BYTES   256u /* bpf_csum_diff() of Linux 6.12 takes up to 512 */
 
 struct graft_piece {
 	__u64 payload[PIECE_BYTES / 8]; /* filled up with zeros */
@@ -40,8 +33,8 @@ struct graft_piece {
 /* The payload of the frames that are being cut. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
-	__uint(max_entries, CUTS_MAX *PIECES_MAX);
-	__type(key, __u32); /* buffer * PIECES_MAX + piece */
+	__uint(max_entries, LB_JOINED_CUTS_MAX *LB_JOINED_PIECES_MAX);
+	__type(key, __u32); /* buffer * LB_JOINED_PIECES_MAX + piece */
 	__type(value, struct graft_piece);
 } lb_graft_pieces SEC(".maps");
 
@@ -53,7 +46,7 @@ struct graft_cut {
 /* Which buffers of lb_graft_pieces are in use, each in a cache line of its own. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
-	__uint(max_entries, CUTS_MAX);
+	__uint(max_entries, LB_JOINED_CUTS_MAX);
 	__type(key, __u32);
 	__type(value, struct graft_cut);
 } lb_graft_cuts SEC(".maps");
@@ -111,8 +104,8 @@ static __always_inline bool joined_is_intact(struct __sk_buff *skb, struct packe
  */
 __noinline int joined_take_buffer(__u32 cpu)
 {
-	for (__u32 i = 0; i < CUTS_MAX; i++) {
-		__u32 buffer = (cpu + i) % CUTS_MAX;
+	for (__u32 i = 0; i < LB_JOINED_CUTS_MAX; i++) {
+		__u32 buffer = (cpu + i) % LB_JOINED_CUTS_MAX;
 		struct graft_cut *cut = bpf_map_lookup_elem(&lb_graft_cuts, &buffer);
 
 		if (cut && !__sync_val_compare_and_swap(&cut->busy, 0, 1))
@@ -135,7 +128,7 @@ static __always_inline void joined_free_buffer(__u32 buffer)
  */
 __noinline int joined_save(struct __sk_buff *skb, const struct packet *p, __u32 n, __u32 size)
 {
-	__u32 at = n % PIECES_MAX * size, sum = 0;
+	__u32 at = n % LB_JOINED_PIECES_MAX * size, sum = 0;
 	struct graft_piece *piece = bpf_map_lookup_elem(&lb_graft_pieces, &n);
 	__u64 last;
 
@@ -237,13 +230,13 @@ __noinline int joined_emit(struct __sk_buff *skb, struct packet *p, __u32 n)
  */
 __noinline int joined_cut(struct __sk_buff *skb, struct packet *p, __u32 mtu, __u32 buffer)
 {
-	__u32 first = buffer * PIECES_MAX, size, sum = 0;
+	__u32 first = buffer * LB_JOINED_PIECES_MAX, size, sum = 0;
 
 	if (!p || mtu <= p->ip_len + p->tcp_len)
 		return false;
 	/* The sums of pieces add up only if their size is even. */
 	size = ((mtu < PIECE_BYTES ? mtu : PIECE_BYTES) - p->ip_len - p->tcp_len) & ~1u;
-	for (__u32 n = 0; n < PIECES_MAX; n++) {
+	for (__u32 n = 0; n < LB_JOINED_PIECES_MAX; n++) {
 		int one = joined_save(skb, p, first + n, size);
 
 		if (one < 0)
@@ -254,7 +247,7 @@ __noinline int joined_cut(struct __sk_buff *skb, struct packet *p, __u32 mtu, __
 		return false;
 	if (p->ipv6)
 		p->ip_len = sizeof(p->f.ip6); /* see graft_is_jumbo() */
-	for (__u32 n = 0; n < PIECES_MAX; n++)
+	for (__u32 n = 0; n < LB_JOINED_PIECES_MAX; n++)
 		if (!joined_emit(skb, p, first + n))
 			break;
 	return !p->payload;

@@ -18,4 +18,12 @@ struct lb_joined {
 	__u32 trusted[LB_JOINED_SLOTS];
 };
 
+/* Enough for 64 KB. The sender of a frame with more pieces has to repeat the rest. */
+#define LB_JOINED_PIECES_MAX 64u
+/*
+ * So many CPUs can cut a frame at once, and a further frame is lost. A buffer for each CPU would
+ * take 40 MiB with 512 of them, although new flows avoid an interface once it has needed one.
+ */
+#define LB_JOINED_CUTS_MAX 8u
+
 #endif

@@ -9,8 +9,8 @@
 #define LB_SOCKMAP_PAIRS_MAX 65536u
 /* Most chunks of an array that grows (userspace/kernel/chunks.h). */
 #define LB_CHUNKS_MAX 16u
-/* A chunk of lb_gates has up to 2^LB_GATES_CHUNK_BITS entries, two for each flow. */
-#define LB_GATES_CHUNK_BITS 13u
+/* A chunk of lb_gates has at least so many entries, two for each flow, if the table has. */
+#define LB_GATES_CHUNK_MIN 2048u
 
 /* Bytes of one worker's event ring: a power of two and a multiple of the page size. */
 #define LB_RING_BYTES (64u * 1024u)

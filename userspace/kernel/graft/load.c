@@ -97,6 +97,8 @@ static int graft_load_size_chunks(struct lb_graft_load *l, const int *adopted)
 
 static int graft_load_object(struct lb_graft_load *l, const int *adopted, char *detail, size_t size)
 {
+	/* Each CPU cuts one frame at a time. */
+	const uint32_t cuts = MIN((uint32_t)libbpf_num_possible_cpus(), LB_JOINED_CUTS_MAX);
 	struct lb_object_map maps[] = {
 		[LB_GRAFT_MAP_V4] = {.entries = l->entries * 2},
 		[LB_GRAFT_MAP_V6] = {.entries = l->entries * 2},
@@ -105,6 +107,8 @@ static int graft_load_object(struct lb_graft_load *l, const int *adopted, char *
 		[LB_GRAFT_MAP_META] = {.memory = &l->meta},
 		/* The rest has no pins. */
 		[LB_GRAFT_MAP_MAX_] = {"lb_graft_index", .entries = graft_load_buckets(l->entries)},
+		{"lb_graft_cuts", .entries = cuts},
+		{"lb_graft_pieces", .entries = cuts * LB_JOINED_PIECES_MAX},
 		{"lb_graft_mask", .memory = &l->index_mask},
 		{"lb_graft_joined", .memory = &l->joined},
 		{},

@@ -26,13 +26,17 @@ static int load_and_attach(struct lb_load *l, char *detail, size_t size)
 		{"lb_buckets", .entries = l->buckets_count, .memory = &l->buckets},
 		{},
 	};
+	uint32_t bits = (uint32_t)__builtin_ctz(LB_GATES_CHUNK_MIN);
 	int r;
 
 	l->skel = LB_OBJECT_OPEN(&l->object, sk_verdict);
 	if (!l->skel)
 		return l->object.open_err;
+	while (LB_CHUNKS_MAX << bits < l->pairs * 2)
+		bits++;
+	l->skel->rodata->gates_chunk_bits = bits;
 	r = lb_chunks_set_size(l->skel->maps.lb_gates, l->skel->maps.lb_gate_dir,
-			       MIN(l->pairs * 2, 1u << LB_GATES_CHUNK_BITS), -1);
+			       MIN(l->pairs * 2, 1u << bits), -1);
 	if (!r)
 		r = lb_object_load(&l->object, maps, detail, size);
 	if (r)
