@@ -53,7 +53,7 @@ struct nat_taken_key {
 /* Ports that other connections have in conntrack, and when that was found. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
-	__uint(max_entries, 32768);
+	__uint(max_entries, 4096);
 	__type(key, struct nat_taken_key);
 	__type(value, __u64); /* CLOCK_MONOTONIC */
 } lb_nat_taken SEC(".maps");
@@ -79,7 +79,7 @@ static __always_inline bool nat_is_renewal(__u32 backend, __u64 now)
 	struct lb_nat_lease *l = nat_lease_of(backend);
 	__u64 length = t && l ? lb_nat_lease_ns(t, l) : 0, part, last;
 
-	if (!l || !length)
+	if (!t || !l || !length || (!l->transparent && lb_nat_is_steady(t, now)))
 		return false;
 	part = length / NAT_LEASE_PARTS;
 	last = *(volatile __u64 *)&l->renewal_ns;
@@ -201,6 +201,27 @@ static __always_inline void nat_note_miss(__u32 backend, __u64 now)
 	l->misses = misses < LB_NAT_MISSES_MAX ? misses + 1 : LB_NAT_MISSES_MAX;
 }
 
+/* --- marks: see MARKS ------------------------------------------------------------------------- */
+
+/* Not static: the verifier checks it once. */
+__noinline int nat_mark(__u32 backend)
+{
+	struct lb_nat_terms *t = (struct lb_nat_terms *)nat_terms_of();
+	struct lb_nat_notice *n;
+
+	backend &= LB_NAT_BACKENDS_MAX;
+	if (!t || t->marked[backend] == LB_NAT_SELECTED)
+		return 0;
+	*(volatile __u8 *)&t->marked[backend] = LB_NAT_SELECTED;
+	/* This is also the barrier between the two accesses. The daemon has the opposite order. */
+	if (!__sync_val_compare_and_swap(&t->dozes, 1, 0))
+		return 0;
+	n = nat_notice_new(LB_NAT_NOTICE_BUSY, backend);
+	if (n)
+		bpf_ringbuf_submit(n, BPF_RB_FORCE_WAKEUP);
+	return 0;
+}
+
 /* --- all of them ------------------------------------------------------------------------------ */
 
 /*
@@ -213,7 +234,6 @@ __noinline int nat_find_obstacle(__u32 backend, int ipv6, __u32 port, __u64 now)
 	const struct lb_nat_config *c = nat_config_of();
 	const struct lb_nat_terms *t = nat_terms_of();
 	struct lb_nat_lease *l = nat_lease_of(backend);
-	__u64 length;
 	bool claimed;
 	__u32 why;
 
@@ -222,6 +242,7 @@ __noinline int nat_find_obstacle(__u32 backend, int ipv6, __u32 port, __u64 now)
 	why = lb_nat_lasting_obstacle(t, l, b, ipv6);
 	if (why)
 		return (int)why;
+	nat_mark(backend);
 	port = bpf_ntohs(port);
 	/* Keeps the mask below: the verifier knows no bounds after a byte swap. */
 	asm volatile("" : "+r"(port));
@@ -229,8 +250,7 @@ __noinline int nat_find_obstacle(__u32 backend, int ipv6, __u32 port, __u64 now)
 		return LB_NAT_COUNT_UP_LEASE;
 	/* This comes first, so that the daemon claims ports while it earns the lease. */
 	claimed = !t->tracked || !nat_needs_claims(l, b) || nat_has_claims(t, l, b, backend, now);
-	length = lb_nat_lease_ns(t, l);
-	if (length && !lb_nat_holds(t, l->granted_ns, length, now))
+	if (!lb_nat_is_leased(t, l, now))
 		return LB_NAT_COUNT_UP_LEASE;
 	if (!claimed || lb_nat_pauses(t, l, now) ||
 	    (t->tracked && l->local && nat_is_our_listener(b)))

@@ -289,6 +289,7 @@ enum lb_nat_notice_kind {
 	LB_NAT_NOTICE_FEW_PORTS,
 	LB_NAT_NOTICE_NO_PORT,
 	LB_NAT_NOTICE_HELD, /* the client of entry <index> waits for its RESCUE */
+	LB_NAT_NOTICE_BUSY, /* a client has come while the daemon dozes (lb/nat_lease.h) */
 };
 
 /* A request to the daemon. Versions that do not know it skip it, as it is shorter than a record. */

@@ -9,6 +9,17 @@
  * lease stays with the listener. The daemon connects it to that backend, which earns the next
  * lease. Shortly before a lease ends, single SYNs stay with the listener for the same purpose.
  *
+ * STEADY. A host is steady while nothing can change the fate of a connection without a word from
+ * the kernel (tcp/nat/steady.h). The daemon checks that several times within the length of a lease,
+ * and each check renews all leases. A change that may concern a backend ends them all.
+ *
+ * UPKEEP. So that no client has to earn a lease, the daemon sends backends a SYN of its own, and
+ * resets the connection before it is complete (tcp/nat/upkeep.h). It does so for a new backend,
+ * after a change, and for backends in use whose leases would end. It also renews the claims.
+ *
+ * MARKS. The program marks each backend that it selects, so the daemon need not look at the others.
+ * While there are no flows the daemon dozes, and the first mark wakes it up.
+ *
  * CLAIMS. Masquerading gives a container any port that is not in conntrack's table. So, where
  * conntrack is in use, the daemon makes entries for the ports that the program will take next. It
  * lists the ports that other connections have. The program asks for more before they run out. On a
@@ -63,11 +74,18 @@
 /* The pause after the n-th miss in a row lasts 16^n ms, with n up to this: see LOCAL. */
 #define LB_NAT_MISSES_MAX 4u
 
-/* The daemon writes it. */
+enum lb_nat_mark {
+	LB_NAT_UNMARKED,
+	LB_NAT_SELECTED, /* since the daemon last looked */
+	LB_NAT_WATCHED,  /* by the daemon, until the backend has had no flow for some seconds */
+};
+
+/* The daemon writes it, and the program its last two members. */
 struct lb_nat_terms {
-	__u64 lease_ns; /* how long a lease lasts; 0: backends need none */
-	__u64 void_ns;  /* the host has changed: older leases and claims do not count */
-	__u32 tracked;  /* 1: conntrack is in use */
+	__u64 lease_ns;  /* how long a lease lasts; 0: backends need none */
+	__u64 void_ns;   /* the host has changed: older leases and claims do not count */
+	__u64 steady_ns; /* when the host was last found STEADY */
+	__u32 tracked;   /* 1: conntrack is in use */
 	/* atomic: how often a socket has reached a backend that had not answered the path's SYNs */
 	__u32 missed;
 	__u32 ranges; /* 1: some rule has a wide range of ports (lb/ranges.h) */
@@ -75,7 +93,12 @@ struct lb_nat_terms {
 	__u32 masquerades;
 	__u64 plain[65536 / 64]; /* a bit for each port */
 	__u32 source_rules;      /* for TRANSPARENT: the result of lb_firewall_source_filters() */
-	__u32 pad;
+	/* For MARKS. Both are atomic. */
+	__u32 dozes; /* 1: the daemon wants LB_NAT_NOTICE_BUSY */
+	union {
+		__u8 marked[LB_NAT_BACKENDS_MAX + 1]; /* enum lb_nat_mark, by backend */
+		__u64 marked_words[(LB_NAT_BACKENDS_MAX + 1) / 8];
+	};
 };
 
 /* The addresses of a SYN-ACK. If it has found no socket, <daddr> and <dport> are zero. */
@@ -112,6 +135,8 @@ struct lb_nat_lease {
 	__u64 rested_ns;  /* when the next long search for a port may begin */
 	/* For the daemon: like <granted_ns>, for each of lb_nat_backend.source. */
 	__u64 reached_ns[LB_NAT_SOURCES_MAX];
+	__u64 tried_ns; /* for the daemon: when its last handshake of UPKEEP began */
+	__u64 pads[7];
 };
 
 /* How long the lease <l> lasts; 0: its backend needs none. */
@@ -125,6 +150,24 @@ static inline bool lb_nat_holds(const struct lb_nat_terms *t, __u64 since_ns, __
 				__u64 now_ns)
 {
 	return since_ns > t->void_ns && since_ns + length_ns > now_ns;
+}
+
+/* Whether checks of the host renew the leases at present: see STEADY. */
+static inline bool lb_nat_is_steady(const struct lb_nat_terms *t, __u64 now_ns)
+{
+	return t->steady_ns + t->lease_ns > now_ns;
+}
+
+/* Whether the backend of <l> has a lease, or needs none. */
+static inline bool lb_nat_is_leased(const struct lb_nat_terms *t, const struct lb_nat_lease *l,
+				    __u64 now_ns)
+{
+	__u64 length_ns = lb_nat_lease_ns(t, l);
+	__u64 granted_ns = *(const volatile __u64 *)&l->granted_ns;
+
+	/* The way back of a transparent backend may break where no check sees it. */
+	return !length_ns || lb_nat_holds(t, granted_ns, length_ns, now_ns) ||
+	       (granted_ns > t->void_ns && !l->transparent && lb_nat_is_steady(t, now_ns));
 }
 
 /* Whether the lease of <b> is about a client that has used <port>: see PORTS. */
@@ -173,6 +216,6 @@ static inline __u64 lb_nat_taken_key(__u32 backend, __u32 source, __u16 port)
 	return (__u64)backend << 32 | source << 16 | port;
 }
 
-_Static_assert(sizeof(struct lb_nat_lease) == 192, "whole cache lines");
+_Static_assert(sizeof(struct lb_nat_lease) == 256, "whole cache lines");
 
 #endif

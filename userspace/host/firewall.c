@@ -16,7 +16,7 @@
 
 #define PLACES_MAX 2048u
 /* These questions reach chains of which Kubernetes has one for each service, endpoint or pod. */
-#define WIDE_QUESTIONS  (LB_FIREWALL_PORTS | LB_FIREWALL_CLAMPS)
+#define WIDE_QUESTIONS  (LB_FIREWALL_PORTS | LB_FIREWALL_CLAMPS | LB_FIREWALL_STEADY)
 #define WIDE_PLACES_MAX 262144u
 
 /* A chain, or a map of verdicts, that packets reach. */
@@ -122,11 +122,31 @@ static int firewall_on_chain(const struct nlmsghdr *n, void *arg)
 			path.questions |=
 				LB_FIREWALL_LOOPBACK | (path.out ? LB_FIREWALL_SOURCES : 0);
 	}
-	path.questions |= nat ? 0 : LB_FIREWALL_CLAMPS;
+	path.questions |= nat ? 0 : LB_FIREWALL_CLAMPS | LB_FIREWALL_STEADY;
 	path.questions &= w->questions;
 	w->table = lb_nft_text(lb_nft_top(n, NFTA_CHAIN_TABLE));
 	firewall_reach(w, path, lb_nft_text(lb_nft_top(n, NFTA_CHAIN_NAME)), false);
 	return MNL_CB_OK;
+}
+
+/* Reads the current place. Returns 0 or -errno. */
+static int firewall_read_place(struct walk *w)
+{
+	const struct lb_firewall_path path = w->at->path;
+	struct lb_nftables_set set = {.flags = NFT_SET_MAP};
+	int err = 0;
+
+	w->table = w->at->table;
+	if (!w->at->map)
+		return lb_nftables_dump_in(NFT_MSG_GETRULE, path.family, w->table, w->at->name,
+					   firewall_on_rule, w);
+	if (path.out && path.questions & LB_FIREWALL_STEADY)
+		err = lb_nftables_set(path.family, w->table, w->at->name, &set);
+	w->facts->steady.varies |= !!(set.flags & (NFT_SET_TIMEOUT | NFT_SET_EVAL));
+	if (err || !(set.flags & NFT_SET_MAP))
+		return err;
+	return lb_nftables_dump_in(NFT_MSG_GETSETELEM, path.family, w->table, w->at->name,
+				   firewall_on_elements, w);
 }
 
 /*
@@ -140,12 +160,8 @@ static int firewall_walk(struct lb_firewall_facts *facts, unsigned int questions
 	int err = questions ? lb_nftables_dump(NFT_MSG_GETCHAIN, firewall_on_chain, &w) : 0;
 
 	facts->nat |= err != 0;
-	for (; w.at && !err && !w.err; w.at = w.at->next) {
-		w.table = w.at->table;
-		err = lb_nftables_dump_in(w.at->map ? NFT_MSG_GETSETELEM : NFT_MSG_GETRULE,
-					  w.at->path.family, w.table, w.at->name,
-					  w.at->map ? firewall_on_elements : firewall_on_rule, &w);
-	}
+	for (; w.at && !err && !w.err; w.at = w.at->next)
+		err = firewall_read_place(&w);
 	tdestroy(w.places, free);
 	return err ?: w.err;
 }
@@ -193,6 +209,7 @@ void lb_firewall_read(struct lb_firewall *f)
 		lb_port_set_add(&found.ports.special, 0, UINT16_MAX);
 		lb_port_set_add(&lo->zoned, 0, UINT16_MAX);
 		lo->needs_conntrack = true;
+		found.steady.varies = found.steady.helpers = found.steady.counts = true;
 		for (int ipv6 = 0; ipv6 < 2; ipv6++)
 			lb_clamps_add(&found.clamps, ipv6, &(struct lb_clamp){});
 	}
@@ -200,6 +217,7 @@ void lb_firewall_read(struct lb_firewall *f)
 	if (f->err == -EINTR || f->err == -ENOENT) {
 		*lo = f->facts.loopback;
 		found.clamps = f->facts.clamps;
+		found.steady = f->facts.steady;
 	}
 	f->facts = found;
 }
@@ -223,6 +241,17 @@ uint32_t lb_firewall_source_filters(const struct lb_firewall *f)
 {
 	return f->facts.sources | (lb_iptables_filters_output(false) ? LB_FIREWALL_IPV4 : 0) |
 	       (lb_iptables_filters_output(true) ? LB_FIREWALL_IPV6 : 0);
+}
+
+struct lb_firewall_steadiness lb_firewall_steadiness(const struct lb_firewall *f)
+{
+	struct lb_firewall_steadiness s = f->facts.steady;
+
+	if (lb_iptables_accepts_all())
+		return s;
+	s.varies = s.counts = true;
+	s.helpers |= lb_iptables_may_set_helpers();
+	return s;
 }
 
 void lb_firewall_clamps(const struct lb_firewall *f, struct lb_clamps *ret)

@@ -28,9 +28,10 @@ bool lb_firewall_follow(struct lb_firewall *f, unsigned int questions);
 bool lb_firewall_is_outdated(struct lb_firewall *f, unsigned int questions);
 void lb_firewall_read(struct lb_firewall *f);
 
-/* The whole answers to LB_FIREWALL_NAT, _SOURCES and _CLAMPS, with legacy iptables. */
+/* The whole answers to LB_FIREWALL_NAT, _SOURCES, _STEADY and _CLAMPS, with legacy iptables. */
 bool lb_firewall_may_masquerade(const struct lb_firewall *f);
 uint32_t lb_firewall_source_filters(const struct lb_firewall *f);
+struct lb_firewall_steadiness lb_firewall_steadiness(const struct lb_firewall *f);
 void lb_firewall_clamps(const struct lb_firewall *f, struct lb_clamps *ret);
 
 #endif

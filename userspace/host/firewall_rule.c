@@ -13,6 +13,7 @@
 
 #include <linux/netfilter.h>
 #include <linux/netfilter/nf_tables_compat.h>
+#include <linux/netfilter/xt_CT.h>
 #include <linux/netfilter/xt_TCPMSS.h>
 #include <linux/netfilter/xt_connmark.h>
 #include <linux/netfilter/xt_conntrack.h>
@@ -33,6 +34,10 @@
 #define SOURCE_BLIND_MATCHES                                                                       \
 	" addrtype cgroup comment connmark dscp hl icmp icmp6 length limit mark multiport nfacct " \
 	"owner physdev pkttype policy rt state statistic tcp tcpmss tos ttl udp "
+
+/* Expressions and matches whose result changes by itself. Chance does not count. */
+#define VARYING_EXPRESSIONS " connlimit dynset limit objref queue quota "
+#define VARYING_MATCHES     " bpf condition connlimit hashlimit limit nfacct quota recent set time "
 
 /* What awaits its comparison. */
 enum loaded {
@@ -58,6 +63,9 @@ struct rule {
 	uint16_t port;              /* on lo, the rule is for this one only; 0: for any */
 	uint32_t sources;           /* the families whose source address the rule has seen */
 	struct lb_clamp interfaces; /* those that the rule is for */
+	bool for_some_ports;        /* it is only for some of this host's ports */
+	bool varies;                /* a condition may change by itself */
+	bool acts;                  /* the rule does more than count and log */
 };
 
 /* --- facts ------------------------------------------------------------------------------------ */
@@ -177,6 +185,7 @@ static void nft_compare(struct rule *r, const struct nlattr *data)
 	if ((r->loaded == PEER_PORT || r->loaded == OWN_PORT) && op == NFT_CMP_EQ &&
 	    mnl_attr_get_payload_len(value) == 2)
 		r->port = (uint16_t)with;
+	r->for_some_ports |= r->loaded == OWN_PORT && op == NFT_CMP_EQ;
 	if (op == NFT_CMP_EQ)
 		nft_note_interface(r, value);
 	if (r->loaded == PROTOCOL && op == NFT_CMP_EQ && with != IPPROTO_TCP)
@@ -227,6 +236,7 @@ static bool nft_multiport(struct rule *r, const struct nlattr *info)
 
 	if (!lb_nft_copy(info, &m, sizeof(m)))
 		return false;
+	r->for_some_ports |= m.flags == XT_MULTIPORT_DESTINATION && !m.invert;
 	if (m.flags == (r->path.out ? XT_MULTIPORT_SOURCE : XT_MULTIPORT_DESTINATION))
 		return true;
 	for (size_t i = 0; i < m.count && i < XT_MULTI_PORTS; i++) {
@@ -256,8 +266,10 @@ static void nft_match(struct rule *r, const struct nlattr *data)
 		nft_split(r, ports[0], ports[1]);
 		if (tcp.spts[0] == tcp.spts[1] && !(tcp.invflags & XT_TCP_INV_SRCPT))
 			r->port = tcp.spts[0];
-		if (tcp.dpts[0] == tcp.dpts[1] && !(tcp.invflags & XT_TCP_INV_DSTPT))
+		if (tcp.dpts[0] == tcp.dpts[1] && !(tcp.invflags & XT_TCP_INV_DSTPT)) {
 			r->port = tcp.dpts[0];
+			r->for_some_ports = true;
+		}
 	} else if (!strcmp(name, "conntrack") && lb_nft_copy(info, &ct, sizeof(ct))) {
 		sees_source = ct.match_flags & (XT_CONNTRACK_ORIGSRC | XT_CONNTRACK_REPLDST);
 		if (ct.match_flags & (XT_CONNTRACK_ORIGDST_PORT | XT_CONNTRACK_REPLSRC_PORT))
@@ -407,6 +419,82 @@ static enum loaded nft_expression(struct rule *r, const char *name, const struct
 	return UNKNOWN;
 }
 
+/* --- what changes by itself ------------------------------------------------------------------- */
+
+static bool nft_sets_helper(const char *name, const struct nlattr *data)
+{
+	struct xt_ct_target_info ct;
+
+	/* Without a type, the object comes from a map. */
+	if (!strcmp(name, "objref"))
+		return !lb_netlink_inside(data, NFTA_OBJREF_IMM_TYPE) ||
+		       lb_nft_number(data, NFTA_OBJREF_IMM_TYPE) == NFT_OBJECT_CT_HELPER;
+	return !strcmp(name, "target") &&
+	       !strcmp(lb_nft_text(lb_netlink_inside(data, NFTA_TARGET_NAME)), "CT") &&
+	       lb_nft_copy(lb_netlink_inside(data, NFTA_TARGET_INFO), &ct, sizeof(ct)) &&
+	       *ct.helper;
+}
+
+static bool nft_counts_connections(const char *name, const struct nlattr *data)
+{
+	if (!strcmp(name, "match"))
+		name = lb_nft_text(lb_netlink_inside(data, NFTA_MATCH_NAME));
+	/* The last two may have a `ct count` inside. */
+	return lb_nft_is_among(name, " connlimit dynset objref ");
+}
+
+static bool nft_varies(const struct rule *r, const char *name, const struct nlattr *data)
+{
+	/* Matches and targets have the same number for their name. */
+	const char *xt = lb_nft_text(lb_netlink_inside(data, NFTA_MATCH_NAME));
+	const uint32_t key = lb_nft_number(data, NFTA_META_KEY);
+
+	if (!r->path.out)
+		return !strcmp(name, "match") && !strcmp(xt, "set");
+	if (!strcmp(name, "match"))
+		return lb_nft_is_among(xt, VARYING_MATCHES);
+	if (!strcmp(name, "target"))
+		return !strcmp(xt, "NFQUEUE");
+	if (!strcmp(name, "meta"))
+		return key >= NFT_META_TIME_NS && key <= NFT_META_TIME_HOUR;
+	return lb_nft_is_among(name, VARYING_EXPRESSIONS);
+}
+
+static bool nft_acts(const char *name, const struct nlattr *data)
+{
+	if (!strcmp(name, "target"))
+		return !lb_nft_is_among(lb_nft_text(lb_netlink_inside(data, NFTA_TARGET_NAME)),
+					" LOG NFLOG ");
+	return lb_nft_is_among(name, " immediate notrack queue reject ") ||
+	       (!strcmp(name, "lookup") && lb_netlink_inside(data, NFTA_LOOKUP_DREG));
+}
+
+static void nft_note_changes(struct rule *r, const char *name, const struct nlattr *data)
+{
+	nft_note(r, LB_FIREWALL_STEADY, &r->facts->steady.helpers, nft_sets_helper(name, data));
+	nft_note(r, LB_FIREWALL_STEADY, &r->facts->steady.counts,
+		 nft_counts_connections(name, data));
+	r->varies |= nft_varies(r, name, data);
+	r->acts |= nft_acts(name, data);
+}
+
+/* Hands on the set of the expression `lookup`, if one of the questions needs it. */
+static void nft_look_up(const struct rule *r, const struct nlattr *data, lb_firewall_jump_fn jump,
+			void *arg)
+{
+	const char *set = lb_nft_text(lb_netlink_inside(data, NFTA_LOOKUP_SET));
+	struct lb_firewall_path path = r->path;
+
+	if (lb_nft_number(data, NFTA_LOOKUP_DREG) != NFT_REG_VERDICT) {
+		path.questions &= path.out ? LB_FIREWALL_STEADY : 0;
+		if (!path.questions)
+			return;
+	}
+	jump(arg, path, set, true);
+}
+
+/* --- rules ------------------------------------------------------------------------------------ */
+
 void lb_firewall_rule_read(struct lb_firewall_facts *facts, struct lb_firewall_path path,
 			   const struct nlattr *all, lb_firewall_jump_fn jump, void *arg)
 {
@@ -426,12 +514,13 @@ void lb_firewall_rule_read(struct lb_firewall_facts *facts, struct lb_firewall_p
 		r.loaded = nft_expression(&r, name, data);
 		if (!strcmp(name, "immediate"))
 			jump(arg, r.path, lb_nft_jump(data, NFTA_IMMEDIATE_DATA), false);
-		if (!strcmp(name, "lookup") &&
-		    lb_nft_number(data, NFTA_LOOKUP_DREG) == NFT_REG_VERDICT)
-			jump(arg, r.path, lb_nft_text(lb_netlink_inside(data, NFTA_LOOKUP_SET)),
-			     true);
+		if (!strcmp(name, "lookup"))
+			nft_look_up(&r, data, jump, arg);
+		nft_note_changes(&r, name, data);
 	}
 	nft_end_port(&r);
+	nft_note(&r, LB_FIREWALL_STEADY, &facts->steady.varies,
+		 r.varies && r.acts && (path.out || !r.for_some_ports));
 	if (path.family != NFPROTO_INET)
 		r.sources &= path.family == NFPROTO_IPV6 ? LB_FIREWALL_IPV6 : LB_FIREWALL_IPV4;
 	if (r.path.questions & LB_FIREWALL_SOURCES)

@@ -36,6 +36,14 @@ enum {
 	 * does not count, because every path obeys that MTU.
 	 */
 	LB_FIREWALL_CLAMPS = 1 << 4,
+	/*
+	 * Can the fate of this host's TCP connections change although the rules do not? That is so
+	 * with limits, times of day, ipsets, queues, and sets whose elements come or expire by
+	 * themselves. Of the rules for incoming packets, only an ipset for all ports counts. And
+	 * may a rule give TCP connections a helper, or count the open ones? Chains of the type `nat`
+	 * are not read.
+	 */
+	LB_FIREWALL_STEADY = 1 << 5,
 };
 
 /* Bits of a set of address families. */
@@ -55,6 +63,9 @@ struct lb_firewall_facts {
 		bool masquerades; /* a rule may give other connections an address of this host */
 	} ports;
 	struct lb_clamps clamps;
+	struct lb_firewall_steadiness {
+		bool varies, helpers, counts;
+	} steady;
 };
 
 /* How packets come to a rule. */
@@ -64,7 +75,10 @@ struct lb_firewall_path {
 	uint8_t questions; /* those that are about these packets */
 };
 
-/* Gets a chain or a <map> of verdicts to which packets go on. <name> "": there is none. */
+/*
+ * Gets a chain or a <map> of verdicts to which packets go on. <name> "": there is none. For
+ * LB_FIREWALL_STEADY alone, a <map> may also be a set that decides about outgoing packets.
+ */
 typedef void (*lb_firewall_jump_fn)(void *arg, struct lb_firewall_path path, const char *name,
 				    bool map);
 /* Adds to <facts> what a rule with NFTA_RULE_EXPRESSIONS <all> may do. */

@@ -34,7 +34,10 @@ static void host_publish(struct lb_host *h)
 		struct lb_host_subscriber *s =
 			lb_container_of(node, struct lb_host_subscriber, node);
 
-		lb_changes_add(&s->pending, h->changes.subjects, &h->changes.scope);
+		lb_changes_add(&s->pending, h->changes.subjects & ~LB_CHANGE_FIREWALL,
+			       &h->changes.scope);
+		lb_changes_add(&s->pending, h->changes.subjects & LB_CHANGE_FIREWALL,
+			       &h->changes.firewall);
 		(void)eventfd_write(s->wakeup.fd, 1);
 	}
 	pthread_mutex_unlock(&h->subscribers_lock);
@@ -75,6 +78,7 @@ static void host_on_wakeup(struct lb_watch *w, uint32_t events)
 	pthread_mutex_lock(&s->host->subscribers_lock);
 	subjects = s->pending.subjects;
 	s->scope = s->pending.scope;
+	s->firewall = s->pending.firewall;
 	s->routings = s->host->routings;
 	s->pending = (struct lb_changes){};
 	pthread_mutex_unlock(&s->host->subscribers_lock);

@@ -59,8 +59,9 @@ struct lb_changes lb_host_follow(struct lb_host *h);
 struct lb_host_subscriber {
 	/* Gets the LB_CHANGE_* since its last call. The queries know of them by then. */
 	void (*fn)(struct lb_host_subscriber *s, unsigned int subjects);
-	struct lb_scope scope; /* for <fn>: that of the changes in LB_CHANGE_ROUTING */
-	uint32_t routings;     /* lb_host.routings, as far as <fn> has been told */
+	struct lb_scope scope;    /* for <fn>: that of the changes in LB_CHANGE_ROUTING */
+	struct lb_scope firewall; /* the same for LB_CHANGE_FIREWALL */
+	uint32_t routings;        /* lb_host.routings, as far as <fn> has been told */
 	/* The other members are all zero at first, and belong to host.c. */
 	struct lb_list node;
 	struct lb_loop *loop;

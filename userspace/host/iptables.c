@@ -3,6 +3,7 @@
 #include "host/iptables.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <netinet/in.h>
 #include <stddef.h>
 #include <stdio.h>
@@ -15,9 +16,26 @@
 #include <linux/netfilter_ipv6/ip6_tables.h>
 
 #include "base/cleanup.h"
+#include "host/sysctl.h"
 
 #define PATH_BYTES   64
 #define LEGACY_ALIGN _Alignof(struct ipt_entry)
+
+static const char *const legacy_tables[] = {"filter", "nat", "mangle", "raw", "security"};
+
+/* Reads the list of tables of <ip>. Returns 0 or -errno. */
+static int legacy_list(const char *ip, char names[PATH_BYTES])
+{
+	LB_AUTO_CLOSE int fd = -1;
+	char path[PATH_BYTES];
+
+	snprintf(path, sizeof(path), "/proc/net/%s_tables_names", ip);
+	fd = open(path, O_RDONLY | O_CLOEXEC);
+	if (fd < 0)
+		return -errno;
+	(void)lb_sysctl_read_text(fd, names, PATH_BYTES);
+	return 0;
+}
 
 /*
  * <ip> is "ip" or "ip6". Only root can read the list of tables. Others get the answer <built_in>
@@ -26,24 +44,25 @@
 static bool legacy_exists(const char *ip, const char *table, bool built_in)
 {
 	char path[PATH_BYTES], names[PATH_BYTES] = "";
-	FILE *list;
+	int err = legacy_list(ip, names);
 
-	snprintf(path, sizeof(path), "/proc/net/%s_tables_names", ip);
-	list = fopen(path, "re");
-	if (list) {
-		size_t len = fread(names, 1, sizeof(names) - 1, list);
-
-		fclose(list);
-		return len && strstr(names, table);
-	}
-	if (errno == ENOENT)
-		return false;
+	if (!err || err == -ENOENT)
+		return strstr(names, table);
 	snprintf(path, sizeof(path), "/sys/module/%stable_%s/initstate", ip, table);
 	if (!access(path, F_OK))
 		return true;
 	/* Code that is built into the kernel is not listed. */
 	snprintf(path, sizeof(path), "/sys/module/%s_tables/initstate", ip);
 	return built_in && access(path, F_OK);
+}
+
+/* Whether the family certainly has no table, as on most hosts. It saves a question for each. */
+static bool legacy_is_absent(bool ipv6)
+{
+	char names[PATH_BYTES] = "";
+	int err = legacy_list(ipv6 ? "ip6" : "ip", names);
+
+	return (!err || err == -ENOENT) && !*names;
 }
 
 static bool legacy_may_exist(const char *ip, const char *table)
@@ -88,13 +107,11 @@ bool lb_iptables_filters_output(bool ipv6)
 
 bool lb_iptables_has_rules(void)
 {
-	static const char *const tables[] = {"filter", "nat", "mangle", "raw", "security"};
-
-	for (size_t i = 0; i < LB_ARRAY_SIZE(tables); i++)
-		if ((legacy_may_exist("ip", tables[i]) &&
-		     legacy_has_rules(false, tables[i], false)) ||
-		    (legacy_may_exist("ip6", tables[i]) &&
-		     legacy_has_rules(true, tables[i], false)))
+	for (size_t i = 0; i < LB_ARRAY_SIZE(legacy_tables); i++)
+		if ((legacy_may_exist("ip", legacy_tables[i]) &&
+		     legacy_has_rules(false, legacy_tables[i], false)) ||
+		    (legacy_may_exist("ip6", legacy_tables[i]) &&
+		     legacy_has_rules(true, legacy_tables[i], false)))
 			return true;
 	return false;
 }
@@ -177,10 +194,48 @@ static bool legacy_has_target(bool ipv6, const char *table, bool early, const ch
 bool lb_iptables_may_need_output(void)
 {
 	for (int ipv6 = 0; ipv6 < 2; ipv6++)
-		if (legacy_has_target(ipv6, "raw", true, "CT", "NOTRACK") ||
-		    legacy_has_target(ipv6, "mangle", false, "MARK", "CONNMARK"))
+		if (!legacy_is_absent(ipv6) &&
+		    (legacy_has_target(ipv6, "raw", true, "CT", "NOTRACK") ||
+		     legacy_has_target(ipv6, "mangle", false, "MARK", "CONNMARK")))
 			return true;
 	return false;
+}
+
+bool lb_iptables_may_set_helpers(void)
+{
+	return legacy_has_target(false, "raw", true, "CT", "CT") ||
+	       legacy_has_target(true, "raw", true, "CT", "CT");
+}
+
+static bool legacy_accepts_all(bool ipv6, const char *table)
+{
+	LB_AUTO(legacy_free) struct legacy_table t = {.ipv6 = ipv6};
+	const struct xt_entry_target *target;
+	size_t at = 0;
+
+	if (!legacy_may_exist(ipv6 ? "ip6" : "ip", table))
+		return true;
+	if (!legacy_exists(ipv6 ? "ip6" : "ip", table, false) ||
+	    legacy_has_rules(ipv6, table, false) || !legacy_read(&t, table))
+		return false;
+	/* The policies are left, and the mark at the end, which has a name. */
+	while ((target = legacy_next_target(&t, &at)))
+		if (!*target->u.user.name &&
+		    ((const struct xt_standard_target *)target)->verdict != -NF_ACCEPT - 1)
+			return false;
+	return true;
+}
+
+bool lb_iptables_accepts_all(void)
+{
+	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
+		const size_t count = legacy_is_absent(ipv6) ? 0 : LB_ARRAY_SIZE(legacy_tables);
+
+		for (size_t i = 0; i < count; i++)
+			if (!legacy_accepts_all(ipv6, legacy_tables[i]))
+				return false;
+	}
+	return true;
 }
 
 bool lb_iptables_may_have_nat(void)
@@ -252,7 +307,7 @@ static bool legacy_add_clamps(bool ipv6, const char *table, struct lb_clamps *to
 void lb_iptables_add_clamps(struct lb_clamps *to)
 {
 	for (int ipv6 = 0; ipv6 < 2; ipv6++)
-		if (!legacy_add_clamps(ipv6, "mangle", to) ||
-		    !legacy_add_clamps(ipv6, "filter", to))
+		if (!legacy_is_absent(ipv6) && (!legacy_add_clamps(ipv6, "mangle", to) ||
+						!legacy_add_clamps(ipv6, "filter", to)))
 			lb_clamps_add(to, ipv6, &(struct lb_clamp){});
 }

@@ -18,6 +18,10 @@ bool lb_iptables_may_have_nat(void);
  * (host/loopback.h). Without root, tables that are built into the kernel count as empty.
  */
 bool lb_iptables_may_need_output(void);
+/* Whether it has a target CT, which may set a helper. Without root, see above. */
+bool lb_iptables_may_set_helpers(void);
+/* Whether it certainly has no rule, and no policy but ACCEPT. This question makes no table. */
+bool lb_iptables_accepts_all(void);
 /* Adds the answer of `mangle` and `filter` to LB_FIREWALL_CLAMPS. Without root, see above. */
 void lb_iptables_add_clamps(struct lb_clamps *to);
 

@@ -14,7 +14,7 @@
 #include <linux/netfilter/nf_tables.h>
 #include <linux/netfilter/nfnetlink.h>
 
-#include "host/netlink_ask.h"
+#include "host/nftables_message.h"
 
 /* NFTA_DEVICE_PREFIX, which the headers of Debian 12 lack. */
 #define DEVICE_PREFIX 2
@@ -49,17 +49,41 @@ static int nftables_ask(uint16_t type, uint16_t flags, uint8_t family, mnl_cb_t 
 	return nftables_send(nftables_request(buf, type, flags, family), fn, arg);
 }
 
-int lb_nftables_dump_in(uint16_t type, uint8_t family, const char *table, const char *name,
-			mnl_cb_t fn, void *arg)
+static int nftables_ask_about(uint16_t type, uint16_t flags, uint8_t family, const char *table,
+			      const char *name, mnl_cb_t fn, void *arg)
 {
 	LB_NETLINK_REQUEST buf[64 + 2 * NFT_NAME_MAXLEN] = {0};
-	struct nlmsghdr *n = nftables_request(buf, type, NLM_F_DUMP, family);
+	struct nlmsghdr *n = nftables_request(buf, type, flags, family);
 
-	/* NFTA_SET_ELEM_LIST_TABLE and NFTA_SET_ELEM_LIST_SET have the same numbers. */
+	/* Requests about sets and their elements have the same numbers for these two. */
 	if (!mnl_attr_put_strz_check(n, sizeof(buf), NFTA_RULE_TABLE, table) ||
 	    !mnl_attr_put_strz_check(n, sizeof(buf), NFTA_RULE_CHAIN, name))
 		return -ENAMETOOLONG;
 	return nftables_send(n, fn, arg);
+}
+
+int lb_nftables_dump_in(uint16_t type, uint8_t family, const char *table, const char *name,
+			mnl_cb_t fn, void *arg)
+{
+	return nftables_ask_about(type, NLM_F_DUMP, family, table, name, fn, arg);
+}
+
+static int nftables_on_set(const struct nlmsghdr *n, void *arg)
+{
+	const struct nlattr *flags = lb_nft_top(n, NFTA_SET_FLAGS);
+	const struct nlattr *type = lb_nft_top(n, NFTA_SET_KEY_TYPE);
+	struct lb_nftables_set *ret = arg;
+
+	ret->flags = flags ? ntohl(mnl_attr_get_u32(flags)) : 0;
+	ret->key_type = type ? ntohl(mnl_attr_get_u32(type)) : 0;
+	return MNL_CB_OK;
+}
+
+int lb_nftables_set(uint8_t family, const char *table, const char *name,
+		    struct lb_nftables_set *ret)
+{
+	return nftables_ask_about(NFT_MSG_GETSET, NLM_F_ACK, family, table, name, nftables_on_set,
+				  ret);
 }
 
 int lb_nftables_dump(uint16_t type, mnl_cb_t fn, void *arg)

@@ -18,6 +18,14 @@ int lb_nftables_dump(uint16_t type, int (*fn)(const struct nlmsghdr *n, void *ar
 int lb_nftables_dump_in(uint16_t type, uint8_t family, const char *table, const char *name,
 			int (*fn)(const struct nlmsghdr *n, void *arg), void *arg);
 
+struct lb_nftables_set {
+	uint32_t flags;    /* NFT_SET_* */
+	uint32_t key_type; /* in the numbers of nft(8) */
+};
+/* 0 or -errno. */
+int lb_nftables_set(uint8_t family, const char *table, const char *name,
+		    struct lb_nftables_set *ret);
+
 /* A chain at one interface, or at all whose names begin alike. */
 struct lb_nftables_hook {
 	bool egress; /* otherwise ingress */

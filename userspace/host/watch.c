@@ -5,20 +5,18 @@
  */
 #include "host/watch.h"
 
-#include <arpa/inet.h>
 #include <errno.h>
-#include <stddef.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
 #include <sys/timerfd.h>
 #include <unistd.h>
 
-#include <linux/filter.h>
 #include <linux/netfilter/nf_tables.h>
 #include <linux/netfilter/nfnetlink.h>
 #include <linux/xfrm.h>
 
 #include "base/cleanup.h"
+#include "host/firewall_scope.h"
 #include "host/netlink_ask.h"
 #include "host/nftables.h"
 #include "host/route_message.h"
@@ -36,6 +34,10 @@ void lb_changes_add(struct lb_changes *to, unsigned int subject, const struct lb
 		lb_scope_widen(&to->scope, scope);
 	else if (subject & LB_CHANGE_ROUTING)
 		to->scope = *scope;
+	if (subject & to->subjects & LB_CHANGE_FIREWALL)
+		lb_scope_widen(&to->firewall, scope);
+	else if (subject & LB_CHANGE_FIREWALL)
+		to->firewall = *scope;
 	to->subjects |= subject;
 }
 
@@ -79,6 +81,12 @@ static bool watch_parse_tc(const struct nlmsghdr *n, struct lb_change *c)
 	return true;
 }
 
+/* This message only ends a change, whose rules and elements have had messages of their own. */
+static bool watch_parse_firewall(const struct nlmsghdr *n, struct lb_change *c)
+{
+	return NFNL_MSG_TYPE(n->nlmsg_type) != NFT_MSG_NEWGEN;
+}
+
 /* In the order of the bits of LB_CHANGE_*. */
 static const struct source {
 	int bus;
@@ -94,31 +102,10 @@ static const struct source {
 	{NETLINK_ROUTE, 0, watch_parse_neighbour},
 	{NETLINK_XFRM, XFRMGRP_POLICY, NULL},
 	{NETLINK_ROUTE, RTMGRP_TC, watch_parse_tc},
-	{NETLINK_NETFILTER, 1u << (NFNLGRP_NFTABLES - 1), NULL},
+	{NETLINK_NETFILTER, 1u << (NFNLGRP_NFTABLES - 1), watch_parse_firewall},
 };
 
 /* --- sockets ---------------------------------------------------------------------------------- */
-
-/*
- * Lets only messages about a new generation of rules into the socket. The kernel sends one at the
- * end of each change. The messages before it, one for each rule, may be tens of thousands.
- */
-static int watch_spare_us(const struct mnl_socket *s)
-{
-	const uint16_t type = NFNL_SUBSYS_NFTABLES << 8 | NFT_MSG_NEWGEN;
-	struct sock_filter code[] = {
-		BPF_STMT(BPF_LD | BPF_H | BPF_ABS, offsetof(struct nlmsghdr, nlmsg_type)),
-		BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, htons(type), 0, 1),
-		BPF_STMT(BPF_RET | BPF_K, ~0u),
-		BPF_STMT(BPF_RET | BPF_K, 0),
-	};
-	const struct sock_fprog program = {LB_ARRAY_SIZE(code), code};
-
-	return setsockopt(mnl_socket_get_fd(s), SOL_SOCKET, SO_ATTACH_FILTER, &program,
-			  sizeof(program))
-		       ? -errno
-		       : 0;
-}
 
 static int watch_add_fd(const struct lb_host_watch *w, int fd)
 {
@@ -137,8 +124,6 @@ static int watch_open_socket(struct lb_host_watch *w, unsigned int subject)
 	if (!(w->subjects & subject) || w->sockets[i] || (firewall && !lb_nftables_is_loaded()))
 		return 0;
 	r = lb_netlink_listen(sources[i].bus, sources[i].groups, &s);
-	if (!r && firewall)
-		r = watch_spare_us(s);
 	if (!r)
 		r = watch_add_fd(w, mnl_socket_get_fd(s));
 	if (!r)
@@ -166,6 +151,7 @@ int lb_host_watch_neighbours(const struct lb_host_watch *w)
 struct reading {
 	const struct lb_host_watch *w;
 	unsigned int source;
+	struct lb_firewall_memo memo;
 };
 
 static void watch_tell(const struct lb_host_watch *w, const struct lb_change *c)
@@ -177,11 +163,14 @@ static void watch_tell(const struct lb_host_watch *w, const struct lb_change *c)
 
 static int watch_on_message(const struct nlmsghdr *n, void *arg)
 {
-	const struct reading *of = arg;
+	struct reading *of = arg;
 	struct lb_change c = {.subject = 1u << of->source};
 
-	if (!sources[of->source].parse || sources[of->source].parse(n, &c))
-		watch_tell(of->w, &c);
+	if (sources[of->source].parse && !sources[of->source].parse(n, &c))
+		return MNL_CB_OK;
+	if (c.subject == LB_CHANGE_FIREWALL)
+		c.scope = lb_firewall_scope_of(n, &of->memo);
+	watch_tell(of->w, &c);
 	return MNL_CB_OK;
 }
 

@@ -38,13 +38,14 @@ struct lb_change {
 	bool removed; /* the interface or the neighbour */
 	uint32_t ifindex; /* the interface that is removed, or whose TC has changed */
 	struct lb_neighbour neighbour;
-	struct lb_scope scope; /* routes to other peers have not changed */
+	struct lb_scope scope; /* routes or firewall rules for other peers have not changed */
 };
 
 /* The sum of several changes. All zero: there was none. */
 struct lb_changes {
 	unsigned int subjects;
-	struct lb_scope scope; /* of those in LB_CHANGE_ROUTING */
+	struct lb_scope scope;    /* of those in LB_CHANGE_ROUTING */
+	struct lb_scope firewall; /* of those in LB_CHANGE_FIREWALL */
 };
 void lb_changes_add(struct lb_changes *to, unsigned int subject, const struct lb_scope *scope);
 

@@ -3,7 +3,6 @@
 A backend is on the path nat for a lease, which a connection of the daemon earns. Balancing is the
 same on both paths, and what the host demands later holds on nat too.
 """
-import math
 import time
 from collections import Counter
 
@@ -12,16 +11,32 @@ import pytest
 from lbtest.grafting import endpoint
 from lbtest.nat import BACK, LISTEN, Busy, addr, ask, leased, names, nat_rule, serve
 from lbtest.net import BACKEND_ADDR, LB, LB_ADDR
-from lbtest.process import wait_until
+from lbtest.process import run, wait_until
 from lbtest.routing import POLICIES, encrypted
+from lbtest.settling import wait_followed
 from lbtest.talk import Talk
 
 LONG_MS = 60000  # a lease that outlasts its test
 EARNS, ON_NAT = ("relay", "lease"), ("nat", "none")
+# Only clients can show a helper, so they earn the leases. With a limit, leases do not last.
+HELPER = """ct helper ftp { type "ftp" protocol tcp; }
+    chain c { type filter hook output priority 0; tcp dport 21 ct helper set "ftp";
+              tcp dport 21 limit rate over 9/second drop; }"""
+
+
+@pytest.fixture
+def by_clients(net):
+    with net.nft(LB, HELPER):
+        yield
 
 
 def ways(lines):
     return [(f["carrier"], f["why"]) for f in lines]
+
+
+def end_leases(net, d):
+    run(*net.inside(LB), "nft", "add table inet l4e_other; delete table inet l4e_other")
+    wait_followed(d.pid)
 
 
 def visit(net, d, count):
@@ -33,42 +48,44 @@ def visit(net, d, count):
     return ways(d.flows(skip=skip))
 
 
+@pytest.mark.usefixtures("by_clients")
 def test_the_first_connection_earns_the_lease_and_the_next_ones_take_the_path(net, leased, serve):
     serve(0)
-    d = leased(nat_rule([addr()]), lease_ms=3000)
-    for pause in 0, 3.1:
-        time.sleep(pause)  # the lease runs out
+    d = leased(nat_rule([addr()]), lease_ms=LONG_MS)
+    for _ in range(2):
+        end_leases(net, d)
         skip = len(d.flows())
-        assert names(ask(net, 5)) == ["0"] * 5
+        assert names(ask(net)) == ["0"]
+        wait_followed(d.pid)  # it has claimed ports
+        assert names(ask(net, 4)) == ["0"] * 4
         assert Counter(ways(d.wait_flows(5, skip=skip))) == {EARNS: 1, ON_NAT: 4}
     assert d.metric("l4lb_nat_connections_total", what="lease") == 2
     d.stop()
 
 
-def test_few_connections_renew_the_lease_of_a_busy_backend(net, leased, serve):
+@pytest.mark.usefixtures("by_clients")
+def test_few_connections_renew_a_lease_that_is_too_short_for_handshakes(net, leased, serve):
     serve(0)
-    d = leased(nat_rule([addr()]))
-    began = time.monotonic()
+    d = leased(nat_rule([addr()]), lease_ms=90)
     with Busy(net, 1) as busy:
         time.sleep(3)  # what is tested
-    seconds = time.monotonic() - began
     found = Counter(ways(d.wait_flows(len(busy.answers))))
-    assert set(names(busy.answers)) == {"0"} and set(found) == {EARNS, ON_NAT}
-    # The first connection, and one in the last quarter of each lease.
-    assert 3 <= found[EARNS] <= 1 + math.ceil(seconds / 0.75), found
+    assert set(names(busy.answers)) == {"0"} and {EARNS, ON_NAT} <= set(found)
+    assert 3 <= found[EARNS] < found[ON_NAT], found
     d.stop()
 
 
+@pytest.mark.usefixtures("by_clients")
 def test_weights_are_exact_across_both_paths(net, leased, serve):
     for i in range(3):
         serve(i)
     d = leased(nat_rule([{"addr": addr(i), "weight": w} for i, w in enumerate((5, 3, 2))]))
     for _ in range(2):
         assert Counter(names(ask(net, 100))) == {"0": 50, "1": 30, "2": 20}
-        time.sleep(1.1)  # the leases run out
+        end_leases(net, d)
     lines = d.wait_flows(200)
     for i, share in enumerate((100, 60, 40)):
-        assert set(ways(f for f in lines if f["backend"] == addr(i))) == {EARNS, ON_NAT}
+        assert set(ways(f for f in lines if f["backend"] == addr(i))) >= {EARNS, ON_NAT}
         assert d.metric("l4lb_backend_connections_total", backend=addr(i)) == share
     d.stop()
 
@@ -76,7 +93,7 @@ def test_weights_are_exact_across_both_paths(net, leased, serve):
 def test_a_new_rule_against_a_backend_holds_before_its_lease_ends(net, leased, serve):
     serve(0)
     d = leased(nat_rule([addr()], retries=0), lease_ms=LONG_MS)
-    assert visit(net, d, 3) == [EARNS, ON_NAT, ON_NAT]
+    assert visit(net, d, 3) == [ON_NAT] * 3
     ban = f"chain c {{ type filter hook output priority 0; tcp dport {BACK} reject; }}"
     with net.nft(LB, ban):
         wait_until(lambda: names(ask(net)) != ["0"], 5, "the rule holds")

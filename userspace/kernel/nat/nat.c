@@ -27,8 +27,10 @@
 /* When a client needs longer from its SYN to the daemon, only the reason in its note holds. */
 #define HANDED_NS 5000000000ull
 /* See nat_size_notes(). */
-#define NOTES_PER_CPU  512u
-#define NOTES_CPUS_MIN 8
+#define NOTES_PER_CPU 512u
+#define NOTES_MIN     2048u
+/* These notes wait as long as their clients do, so a full backlog needs as many. */
+#define HANDED_MIN 4096u
 
 /* --- load ------------------------------------------------------------------------------------- */
 
@@ -36,19 +38,22 @@
  * Sizes the tables whose entries are read moments after they were written. Their number depends on
  * how many CPUs write, and each CPU sets 128 aside (LOCAL_FREE_TARGET). The object has the limits.
  */
-static uint32_t nat_size_notes(const struct bpf_map *map)
+static uint32_t nat_size_notes(const struct bpf_map *map, uint32_t least)
 {
-	uint32_t cpus = (uint32_t)MAX(libbpf_num_possible_cpus(), NOTES_CPUS_MIN);
+	uint32_t cpus = (uint32_t)MAX(libbpf_num_possible_cpus(), 1);
 
-	return MIN(cpus * NOTES_PER_CPU, bpf_map__max_entries(map));
+	return MIN(MAX(cpus * NOTES_PER_CPU, least), bpf_map__max_entries(map));
 }
 
 static int nat_load(struct lb_nat *n, char *detail, size_t size)
 {
 	const struct lb_object_map maps[] = {
-		{"lb_nat_tickets", .entries = nat_size_notes(n->skel->maps.lb_nat_tickets)},
-		{"lb_nat_handed", .entries = nat_size_notes(n->skel->maps.lb_nat_handed)},
-		{"lb_nat_answers", .entries = nat_size_notes(n->skel->maps.lb_nat_answers)},
+		{"lb_nat_tickets",
+		 .entries = nat_size_notes(n->skel->maps.lb_nat_tickets, NOTES_MIN)},
+		{"lb_nat_handed",
+		 .entries = nat_size_notes(n->skel->maps.lb_nat_handed, HANDED_MIN)},
+		{"lb_nat_answers",
+		 .entries = nat_size_notes(n->skel->maps.lb_nat_answers, NOTES_MIN)},
 		{"lb_nat_config", .memory = &n->config},
 		{"lb_nat_rules", .memory = &n->rules},
 		{"lb_nat_terms", .memory = &n->terms},
@@ -249,6 +254,12 @@ void lb_nat_close(struct lb_nat **nat, bool keep)
 	if (!keep)
 		__atomic_store_n(&n->config->closed, 1, __ATOMIC_SEQ_CST);
 	nat_free(n);
+}
+
+void lb_nat_set_ports(struct lb_nat *nat, uint16_t port_min, uint16_t port_max)
+{
+	nat->config->port_max = nat->own.port_max = port_max;
+	nat->config->port_min = nat->own.port_min = port_min;
 }
 
 bool lb_nat_was_open(const struct lb_graft_table *grafts)

@@ -41,6 +41,8 @@ int lb_nat_open(struct lb_nat **ret, struct lb_graft_table *grafts, const struct
  * closed. Does nothing for NULL inside.
  */
 void lb_nat_close(struct lb_nat **nat, bool keep);
+/* Gives ports to a path that was opened without any, and so has no rule. */
+void lb_nat_set_ports(struct lb_nat *nat, uint16_t port_min, uint16_t port_max);
 /* Whether an earlier daemon has used the path with the tables of <grafts>. */
 bool lb_nat_was_open(const struct lb_graft_table *grafts);
 /* Whether the tables are those of an earlier daemon. */

@@ -30,6 +30,8 @@
  */
 #define CHAINS 16384u
 
+#define SECOND_NS 1000000000ull
+
 enum nat_state { NAT_FREE, NAT_EARLIER, NAT_OWNED, NAT_LEFT };
 
 struct nat_entry {
@@ -41,7 +43,7 @@ struct nat_entry {
 	uint32_t next;      /* under the lock: 1 + the next entry of its chain; 0: none */
 	/* Worker 0. */
 	uint32_t failed[LB_NAT_FAILURE_MAX_]; /* how much of lb_nat_backend.failed is counted */
-	uint64_t begun;                       /* lb_nat_backend.begun at the last look */
+	uint64_t used_ns;                     /* atomic: see lb_nat_backends_used_ns() */
 	uint32_t rest_s;                      /* atomic: seconds without a flow and a record */
 };
 
@@ -51,8 +53,9 @@ struct lb_nat_backends {
 	pthread_rwlock_t owners;
 	pthread_mutex_t lock; /* for changes of <state>; taken before the locks of pools */
 	uint32_t used;        /* atomic: entries from here on were never in use */
-	bool apart;           /* another daemon has the path; changes under <lock>, atomic */
-	uint32_t first_free;  /* under <lock>: no entry before it is free */
+	uint32_t count, changes, rules; /* atomic; they change under <lock> */
+	bool apart;          /* another daemon has the path; changes under <lock>, atomic */
+	uint32_t first_free; /* under <lock>: no entry before it is free */
 	/* Under <lock>: 1 + the first entry of each chain. All but free entries are in one. */
 	uint32_t chains[CHAINS];
 	struct lb_nat_rule_limits rule_limits;         /* under <lock> */
@@ -62,6 +65,21 @@ struct lb_nat_backends {
 static uint32_t backends_state_of(const struct nat_entry *e)
 {
 	return __atomic_load_n(&e->state, __ATOMIC_ACQUIRE);
+}
+
+/* Whether the entry is yet to become free. */
+static bool backends_is_leaving(const struct nat_entry *e)
+{
+	uint32_t state = __atomic_load_n(&e->state, __ATOMIC_SEQ_CST);
+
+	return state == NAT_LEFT || state == NAT_EARLIER;
+}
+
+static void backends_watch(struct lb_nat_backends *all, uint32_t index)
+{
+	__atomic_compare_exchange_n(&lb_nat_terms(all->nat)->marked[index],
+				    &(uint8_t){LB_NAT_UNMARKED}, LB_NAT_WATCHED, false,
+				    __ATOMIC_SEQ_CST, __ATOMIC_SEQ_CST);
 }
 
 static uint32_t backends_flows_of(const struct lb_nat_backends *all, uint32_t index)
@@ -205,6 +223,7 @@ static void backends_fill_entry(struct lb_nat_backends *all, uint32_t index,
 	if (backends_state_of(e) == NAT_FREE) {
 		shared->flows = shared->half = 0;
 		shared->begun = 0;
+		__atomic_store_n(&e->used_ns, 0, __ATOMIC_RELAXED);
 	}
 	*lb_nat_lease(all->nat, index) = (struct lb_nat_lease){};
 	/* In new tables: the backend may still have connections on the ports of an earlier run. */
@@ -220,6 +239,16 @@ static void backends_fill_entry(struct lb_nat_backends *all, uint32_t index,
 		__atomic_store_n(&all->used, index + 1, __ATOMIC_RELEASE);
 }
 
+/* The caller holds the lock. */
+static void backends_set_state(struct lb_nat_backends *all, uint32_t index, enum nat_state state)
+{
+	uint32_t was = __atomic_exchange_n(&all->entries[index].state, state, __ATOMIC_SEQ_CST);
+
+	__atomic_fetch_add(&all->count, (state == NAT_OWNED) - (was == NAT_OWNED),
+			   __ATOMIC_RELAXED);
+	__atomic_fetch_add(&all->changes, 1, __ATOMIC_RELEASE);
+}
+
 int lb_nat_backends_add(struct lb_nat_backends *all, const struct lb_rule *rule,
 			struct lb_backend *b, uint32_t *index)
 {
@@ -231,7 +260,9 @@ int lb_nat_backends_add(struct lb_nat_backends *all, const struct lb_rule *rule,
 	if (!err) {
 		if (!backends_is_owned(&all->entries[i]))
 			backends_fill_entry(all, i, rule, b);
-		__atomic_store_n(&all->entries[i].state, NAT_OWNED, __ATOMIC_RELEASE);
+		if (rule->index >= all->rules)
+			__atomic_store_n(&all->rules, rule->index + 1, __ATOMIC_RELAXED);
+		backends_set_state(all, i, NAT_OWNED);
 		*index = i;
 	}
 	pthread_mutex_unlock(&all->lock);
@@ -241,7 +272,8 @@ int lb_nat_backends_add(struct lb_nat_backends *all, const struct lb_rule *rule,
 void lb_nat_backends_remove(struct lb_nat_backends *all, uint32_t index)
 {
 	pthread_mutex_lock(&all->lock);
-	__atomic_store_n(&all->entries[index].state, NAT_LEFT, __ATOMIC_RELEASE);
+	backends_set_state(all, index, NAT_LEFT);
+	backends_watch(all, index);
 	pthread_mutex_unlock(&all->lock);
 }
 
@@ -305,6 +337,77 @@ static void backends_free_entry(struct lb_nat_backends *all, uint32_t index)
 	lb_pool_put(&b);
 }
 
+/* --- any thread ------------------------------------------------------------------------------- */
+
+uint32_t lb_nat_backends_count(const struct lb_nat_backends *all)
+{
+	return __atomic_load_n(&all->count, __ATOMIC_RELAXED);
+}
+
+uint32_t lb_nat_backends_changes(const struct lb_nat_backends *all)
+{
+	return __atomic_load_n(&all->changes, __ATOMIC_ACQUIRE);
+}
+
+uint32_t lb_nat_backends_rules(const struct lb_nat_backends *all)
+{
+	return __atomic_load_n(&all->rules, __ATOMIC_RELAXED);
+}
+
+bool lb_nat_backends_is_current(const struct lb_nat_backends *all, uint32_t index)
+{
+	return backends_state_of(&all->entries[index]) == NAT_OWNED;
+}
+
+struct lb_backend *lb_nat_backends_get(struct lb_nat_backends *all, uint32_t index)
+{
+	struct lb_backend *b = NULL;
+
+	pthread_mutex_lock(&all->lock);
+	if (lb_nat_backends_is_current(all, index))
+		b = lb_pool_hold(all->entries[index].owner.backend);
+	pthread_mutex_unlock(&all->lock);
+	return b;
+}
+
+uint64_t lb_nat_backends_used_ns(const struct lb_nat_backends *all, uint32_t index)
+{
+	return __atomic_load_n(&all->entries[index].used_ns, __ATOMIC_RELAXED);
+}
+
+bool lb_nat_backends_have_address_in(const struct lb_nat_backends *all,
+				     const struct lb_scope *scope)
+{
+	for (uint32_t i = 0; scope->family && i < lb_nat_backends_used(all); i++) {
+		const struct lb_nat_backend *b = lb_nat_backend(all->nat, i);
+
+		if (!b->in_use)
+			continue;
+		if (lb_scope_has(scope, b->ipv6, b->addr))
+			return true;
+		for (uint32_t k = 0; k < b->source_count && k < LB_NAT_SOURCES_MAX; k++)
+			if (lb_scope_has(scope, b->ipv6, b->source[k].addr))
+				return true;
+	}
+	return !scope->family;
+}
+
+uint32_t lb_nat_backends_next_marked(const struct lb_nat_backends *all, uint32_t index)
+{
+	const struct lb_nat_terms *terms = lb_nat_terms(all->nat);
+	const uint32_t used = lb_nat_backends_used(all), each = sizeof(terms->marked_words[0]);
+
+	while (index < used) {
+		if (!__atomic_load_n(&terms->marked_words[index / each], __ATOMIC_SEQ_CST))
+			index += each - index % each;
+		else if (__atomic_load_n(&terms->marked[index], __ATOMIC_SEQ_CST))
+			return index;
+		else
+			index++;
+	}
+	return LB_NAT_BACKENDS_MAX;
+}
+
 /* --- workers ---------------------------------------------------------------------------------- */
 
 void lb_nat_backends_hold(struct lb_nat_backends *all)
@@ -357,20 +460,27 @@ void lb_nat_backends_count_failures(struct lb_nat_backends *all, struct lb_accou
 	}
 }
 
-/* Lets a second pass for an entry that is not free. True: it has had a connection in that time. */
-static bool backends_age_entry(struct lb_nat_backends *all, uint32_t index)
+/* Lets a second pass for a marked entry. True: it has had a connection in that time. */
+static bool backends_age_entry(struct lb_nat_backends *all, uint32_t index, uint64_t now_ns)
 {
+	uint8_t *mark = &lb_nat_terms(all->nat)->marked[index];
+	bool used = __atomic_exchange_n(mark, LB_NAT_WATCHED, __ATOMIC_SEQ_CST) == LB_NAT_SELECTED;
+	bool has_flows = backends_flows_of(all, index);
 	struct nat_entry *e = &all->entries[index];
-	/* A connection that was reset at once is in no other number until its pair is swept. */
-	uint64_t begun = __atomic_load_n(&lb_nat_backend(all->nat, index)->begun, __ATOMIC_RELAXED);
-	bool used = begun != e->begun || backends_flows_of(all, index);
 
-	e->begun = begun;
-	if (backends_state_of(e) == NAT_OWNED || backends_flows_of(all, index))
+	if (used || has_flows)
+		__atomic_store_n(&e->used_ns, now_ns, __ATOMIC_RELAXED);
+	if (backends_state_of(e) == NAT_OWNED || has_flows)
 		lb_nat_backends_note_record(all, index);
 	else
 		__atomic_fetch_add(&e->rest_s, 1, __ATOMIC_RELAXED);
-	return used;
+	if (e->used_ns + LB_NAT_REST_S * SECOND_NS < now_ns && !backends_is_leaving(e))
+		__atomic_compare_exchange_n(mark, &(uint8_t){LB_NAT_WATCHED}, LB_NAT_UNMARKED,
+					    false, __ATOMIC_SEQ_CST, __ATOMIC_SEQ_CST);
+	/* Another thread may have removed the backend meanwhile. */
+	if (backends_is_leaving(e))
+		backends_watch(all, index);
+	return used || has_flows;
 }
 
 static bool backends_has_rested(const struct nat_entry *e)
@@ -379,20 +489,18 @@ static bool backends_has_rested(const struct nat_entry *e)
 	       __atomic_load_n(&e->rest_s, __ATOMIC_RELAXED) > LB_NAT_REST_S;
 }
 
-bool lb_nat_backends_age(struct lb_nat_backends *all)
+bool lb_nat_backends_age(struct lb_nat_backends *all, uint64_t now_ns)
 {
-	uint32_t count = lb_nat_backends_used(all);
 	bool used = false, rested = false;
 
-	for (uint32_t i = 0; i < count; i++) {
-		if (backends_state_of(&all->entries[i]) != NAT_FREE)
-			used |= backends_age_entry(all, i);
+	lb_nat_backends_for_each_marked (i, all) {
+		used |= backends_age_entry(all, i, now_ns);
 		rested |= backends_has_rested(&all->entries[i]);
 	}
 	if (!rested)
 		return used;
 	pthread_rwlock_wrlock(&all->owners);
-	for (uint32_t i = 0; i < count; i++)
+	lb_nat_backends_for_each_marked (i, all)
 		if (backends_has_rested(&all->entries[i]))
 			backends_free_entry(all, i);
 	pthread_rwlock_unlock(&all->owners);
@@ -401,7 +509,7 @@ bool lb_nat_backends_age(struct lb_nat_backends *all)
 
 /* --- start and stop --------------------------------------------------------------------------- */
 
-/* Finds the entries that another daemon has left. */
+/* Finds the entries that another daemon has left. Its programs have set no marks here. */
 static void backends_find_earlier(struct lb_nat_backends *all)
 {
 	uint32_t count = lb_nat_find_backends(all->nat);
@@ -410,6 +518,9 @@ static void backends_find_earlier(struct lb_nat_backends *all)
 		const struct lb_nat_backend *shared = lb_nat_backend(all->nat, i);
 		struct nat_entry *e = &all->entries[i];
 
+		if (shared->in_use)
+			__atomic_store_n(&lb_nat_terms(all->nat)->marked[i], LB_NAT_SELECTED,
+					 __ATOMIC_SEQ_CST);
 		if (!shared->in_use || shared->rule >= LB_NAT_RULES_MAX || backends_is_owned(e))
 			continue;
 		if (e->state == NAT_EARLIER)

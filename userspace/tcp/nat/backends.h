@@ -7,6 +7,7 @@
 #define LB_TCP_NAT_BACKENDS_H
 
 #include "flow/account/account.h"
+#include "host/scope.h"
 #include "kernel/nat/nat.h"
 #include "tcp/table/entries.h"
 
@@ -47,6 +48,31 @@ uint64_t lb_nat_backends_count_flows(const struct lb_nat_backends *all);
 void lb_nat_backends_add_active(const struct lb_nat_backends *all, struct lb_counters *sums,
 				size_t count);
 
+/* --- for any thread --------------------------------------------------------------------------- */
+
+/* The number of entries whose backends are in service, and how often that set has changed. */
+uint32_t lb_nat_backends_count(const struct lb_nat_backends *all);
+uint32_t lb_nat_backends_changes(const struct lb_nat_backends *all);
+bool lb_nat_backends_is_current(const struct lb_nat_backends *all, uint32_t index);
+/* Returns the backend of a current entry, with a reference; or NULL. Without a pool's lock. */
+struct lb_backend *lb_nat_backends_get(struct lb_nat_backends *all, uint32_t index);
+/* When the entry last had a client, to the second; 0: never. */
+uint64_t lb_nat_backends_used_ns(const struct lb_nat_backends *all, uint32_t index);
+/* Whether <scope> has the address of a backend, or one from which connections to it leave. */
+bool lb_nat_backends_have_address_in(const struct lb_nat_backends *all,
+				     const struct lb_scope *scope);
+/* No entry belongs to a rule from this index on. */
+uint32_t lb_nat_backends_rules(const struct lb_nat_backends *all);
+
+/*
+ * Returns the first entry from <index> on that may have flows, or is yet to become free (MARKS in
+ * lb/nat_lease.h). LB_NAT_BACKENDS_MAX: there is none.
+ */
+uint32_t lb_nat_backends_next_marked(const struct lb_nat_backends *all, uint32_t index);
+#define lb_nat_backends_for_each_marked(i, all)                                           \
+	for (uint32_t i = lb_nat_backends_next_marked(all, 0); (i) < LB_NAT_BACKENDS_MAX; \
+	     (i) = lb_nat_backends_next_marked(all, (i) + 1))
+
 /* --- for the workers that have a shard -------------------------------------------------------- */
 
 /* Entries from this one on were never in use. */
@@ -71,6 +97,6 @@ void lb_nat_backends_set_apart(struct lb_nat_backends *all, bool apart);
 void lb_nat_backends_count_failures(struct lb_nat_backends *all, struct lb_account *account,
 				    uint32_t index);
 /* Frees the entries that have rested. Once a second. True: any has had a connection since then. */
-bool lb_nat_backends_age(struct lb_nat_backends *all);
+bool lb_nat_backends_age(struct lb_nat_backends *all, uint64_t now_ns);
 
 #endif

@@ -82,13 +82,12 @@ static uint32_t claims_ahead(struct lb_nat_backend_claims *claims, uint32_t curs
 	return claims->ahead;
 }
 
-/* Raises <ahead> to AHEAD_SPARE while the budget lasts. */
-static uint32_t claims_add_spare(struct lb_nat_claims *c, uint32_t ahead, uint64_t now_ns)
+/* Returns AHEAD_SPARE while the budget lasts, and else 0. */
+static uint32_t claims_take_spare(struct lb_nat_claims *c, uint64_t now_ns)
 {
-	if (ahead >= AHEAD_SPARE || c->spare_ns > now_ns + LB_NAT_CLAIM_NS)
-		return ahead;
-	c->spare_ns =
-		MAX(c->spare_ns, now_ns) + LB_NAT_CLAIM_NS / SPARE_MAX * (AHEAD_SPARE - ahead);
+	if (c->spare_ns > now_ns + LB_NAT_CLAIM_NS)
+		return 0;
+	c->spare_ns = MAX(c->spare_ns, now_ns) + LB_NAT_CLAIM_NS / SPARE_MAX * AHEAD_SPARE;
 	return AHEAD_SPARE;
 }
 
@@ -104,9 +103,10 @@ static bool claims_are_needed(const struct lb_nat_claims *c, const struct lb_nat
 /*
  * Claims the next ports of <backend>. Claims that are older than <age_ns> are made anew. Once all
  * ports are claimed, the cursor goes round them without any further work until then. Returns
- * how many ports it has claimed.
+ * how many ports it has claimed. New claims get <spare> ports, or with 0 what the budget allows.
  */
-static uint32_t claims_refill(struct lb_nat_claims *c, uint32_t backend, uint64_t age_ns)
+static uint32_t claims_refill(struct lb_nat_claims *c, uint32_t backend, uint64_t age_ns,
+			      uint32_t spare)
 {
 	const struct lb_nat_backend *b = lb_nat_backend(c->nat, backend);
 	const struct lb_nat_config *config = lb_nat_config(c->nat);
@@ -117,8 +117,7 @@ static uint32_t claims_refill(struct lb_nat_claims *c, uint32_t backend, uint64_
 	uint32_t ports = (uint32_t)config->port_max - config->port_min + 1, all = sources * ports;
 	uint32_t cursor = __atomic_load_n(&b->cursor, __ATOMIC_RELAXED), turn = lease->claimed;
 	uint64_t now = lb_clock_ns(), since = lease->claimed_ns, made = claims->made_ns;
-	uint32_t ahead = claims_add_spare(c, claims_ahead(claims, cursor, now), now);
-	uint32_t end = cursor + ahead, count = 0;
+	uint32_t ahead = claims_ahead(claims, cursor, now), end, count = 0;
 
 	if (!all)
 		return 0;
@@ -126,7 +125,13 @@ static uint32_t claims_refill(struct lb_nat_claims *c, uint32_t backend, uint64_
 	    (int32_t)(cursor - turn) > 0) {
 		claims->from = turn = cursor;
 		made = since = now;
+		claims->spare = spare;
 	}
+	/* Later refills only replace what flows have used, so they cost the budget nothing. */
+	if (!spare && ahead < AHEAD_SPARE && claims->spare < AHEAD_SPARE)
+		claims->spare = claims_take_spare(c, now) ?: claims->spare;
+	ahead = MAX(ahead, claims->spare);
+	end = cursor + ahead;
 	/* <now> was read before, so these claims are void if masquerading has begun since. */
 	if (!claims_are_needed(c, b, sources)) {
 		turn = claims->from + all;
@@ -156,11 +161,23 @@ uint32_t lb_nat_claims_answer(struct lb_nat_claims *c, const struct lb_nat_notic
 		return 0;
 	pthread_mutex_lock(&c->lock);
 	if (n->kind == LB_NAT_NOTICE_FEW_PORTS)
-		count = claims_refill(c, n->index, LB_NAT_CLAIM_OLD_NS);
+		count = claims_refill(c, n->index, LB_NAT_CLAIM_OLD_NS, 0);
 	else if (n->kind == LB_NAT_NOTICE_NO_PORT)
-		count = claims_refill(c, n->index, SECOND_NS);
+		count = claims_refill(c, n->index, SECOND_NS, 0);
 	pthread_mutex_unlock(&c->lock);
 	return count;
+}
+
+void lb_nat_claims_keep(struct lb_nat_claims *c, uint32_t backend, uint64_t age_ns, uint32_t ports)
+{
+	uint64_t since =
+		__atomic_load_n(&lb_nat_lease(c->nat, backend)->claimed_ns, __ATOMIC_RELAXED);
+
+	if (lb_nat_holds(lb_nat_terms(c->nat), since, age_ns, lb_clock_ns()))
+		return;
+	pthread_mutex_lock(&c->lock);
+	(void)claims_refill(c, backend, age_ns, MIN(ports, AHEAD_SPARE));
+	pthread_mutex_unlock(&c->lock);
 }
 
 uint64_t lb_nat_claims_time(const struct lb_nat_claims *c, uint32_t backend, uint64_t accept_ns)

@@ -21,6 +21,7 @@ struct lb_nat_backend_claims {
 	uint32_t from;
 	uint32_t cursor;    /* the cursor at the last refill */
 	uint32_t ahead;     /* how many ports the last refill claimed in advance */
+	uint32_t spare;     /* the least that refills claim in advance */
 	uint64_t filled_ns; /* the time of the last refill */
 	uint64_t made_ns;   /* atomic: lb_nat_lease.claimed_ns, or 0 if some ports have no entry */
 };
@@ -40,6 +41,8 @@ void lb_nat_claims_fini(struct lb_nat_claims *c);
 
 /* Does what a notice of the program asks for. Returns how many ports it has claimed. */
 uint32_t lb_nat_claims_answer(struct lb_nat_claims *c, const struct lb_nat_notice *n);
+/* Claims up to <ports> ports of <backend> anew, unless its claims are younger than <age_ns>. */
+void lb_nat_claims_keep(struct lb_nat_claims *c, uint32_t backend, uint64_t age_ns, uint32_t ports);
 /*
  * A flow to <backend> began at <accept_ns>. Returns the earliest time at which its port may have
  * been claimed, or 0 if the port may have no claim.

@@ -32,24 +32,18 @@ static bool nat_is_first(const struct lb_nat_shard *s)
 	return !s->shard.index;
 }
 
-/* Whether *ns, which other shards write too, is less than <length_ns> ago. */
-static bool nat_is_recent(const struct lb_nat_shard *s, const uint64_t *ns, uint64_t length_ns)
-{
-	return __atomic_load_n(ns, __ATOMIC_RELAXED) + length_ns > nat_now_ns(s);
-}
-
 /* --- counters: the first shard ---------------------------------------------------------------- */
 
 static void nat_count_failures(struct lb_nat_shard *s)
 {
-	for (uint32_t i = 0; i < lb_nat_backends_used(s->flows->backends); i++)
+	lb_nat_backends_for_each_marked (i, s->flows->backends)
 		lb_nat_backends_count_failures(s->flows->backends, s->account, i);
 }
 
 /* The program keeps no peaks, so each look takes a sample of every backend's connections. */
 static void nat_note_peaks(const struct lb_nat_flows *f)
 {
-	for (uint32_t i = 0; i < lb_nat_backends_used(f->backends); i++) {
+	lb_nat_backends_for_each_marked (i, f->backends) {
 		const struct lb_graft_owner *owner;
 
 		if (!__atomic_load_n(&lb_nat_backend(f->nat, i)->flows, __ATOMIC_RELAXED))
@@ -163,7 +157,7 @@ static void nat_look_at_backends(struct lb_nat_shard *s)
 		nat_report_losses(s);
 	/* The program may have refused a client for a moment in which a slot was free. */
 	lb_nat_ring_serve_queues(s);
-	if (lb_nat_backends_age(s->flows->backends))
+	if (lb_nat_backends_age(s->flows->backends, nat_now_ns(s)))
 		nat_note_time(s, &s->flows->busy_ns);
 }
 
@@ -177,11 +171,11 @@ static bool nat_has_entries_to_free(const struct lb_nat_shard *s)
 /* Whether a takeover may be due between two rare looks. A new flow wakes no worker. */
 static bool nat_has_short_timeout(const struct lb_nat_flows *f)
 {
-	for (uint32_t i = 0; i < lb_nat_backends_used(f->backends); i++) {
-		const struct lb_nat_backend *b = lb_nat_backend(f->nat, i);
-		uint32_t ms = lb_nat_rule(f->nat, b->rule % LB_NAT_RULES_MAX)->silent_ms;
+	for (uint32_t i = 0; i < lb_nat_backends_rules(f->backends); i++) {
+		const struct lb_nat_rule *rule = lb_nat_rule(f->nat, i);
+		uint32_t ms = rule->silent_ms;
 
-		if (b->in_use && ms && lb_nat_takeover_ms(ms) < NAT_IDLE_MS)
+		if (rule->picks_count && ms && lb_nat_takeover_ms(ms) < NAT_IDLE_MS)
 			return true;
 	}
 	return false;
@@ -191,7 +185,7 @@ static uint64_t nat_look_ms(const struct lb_nat_shard *s)
 {
 	if (s->timeouts.count)
 		return NAT_BUSY_MS;
-	if (!nat_is_recent(s, &s->flows->record_ns, NAT_SECOND_NS))
+	if (!nat_is_recent(s, &s->flows->crowd_ns, NAT_SECOND_NS))
 		return lb_rotation_has_turn(&s->seat) && nat_has_short_timeout(s->flows)
 			       ? NAT_BUSY_MS
 			       : NAT_IDLE_MS;
@@ -199,6 +193,41 @@ static uint64_t nat_look_ms(const struct lb_nat_shard *s)
 		return NAT_BUSY_MS;
 	/* The others only sweep, and each has that much less to sweep. */
 	return MIN(NAT_BUSY_MS * s->shard.count, NAT_IDLE_MS);
+}
+
+static bool nat_has_marks(const struct lb_nat_flows *f)
+{
+	return lb_nat_backends_next_marked(f->backends, 0) < LB_NAT_BACKENDS_MAX;
+}
+
+bool lb_nat_flows_doze(const struct lb_nat_flows *f)
+{
+	return __atomic_load_n(&lb_nat_terms(f->nat)->dozes, __ATOMIC_SEQ_CST);
+}
+
+void lb_nat_flows_wake(struct lb_nat_flows *f)
+{
+	__atomic_store_n(&lb_nat_terms(f->nat)->dozes, 0, __ATOMIC_SEQ_CST);
+	for (size_t i = 0; i < LB_ARRAY_SIZE(f->shards); i++)
+		lb_doze_wake(&f->shards[i].doze);
+	lb_grafts_wake(f->grafts);
+}
+
+/* The first shard decides for all. True: <s> dozes now. */
+static bool nat_doze(struct lb_nat_shard *s)
+{
+	struct lb_nat_flows *f = s->flows;
+
+	if (s->timeouts.count)
+		return false;
+	if (nat_is_first(s) && !nat_has_entries_to_free(s) && !nat_has_marks(f))
+		__atomic_store_n(&lb_nat_terms(f->nat)->dozes, 1, __ATOMIC_SEQ_CST);
+	if (!lb_nat_flows_doze(f))
+		return false;
+	lb_doze_begin(&s->doze, s->account->loop, &s->look);
+	if (!lb_nat_flows_doze(f) || nat_has_marks(f) || nat_has_entries_to_free(s))
+		lb_nat_flows_wake(f);
+	return true;
 }
 
 static void nat_on_look(struct lb_timer *t)
@@ -223,7 +252,8 @@ static void nat_on_look(struct lb_timer *t)
 	/* Entries that wait for a last acknowledgement take minutes. */
 	nat_sweep_entries(s, (now - s->looked_ns) / (nat_has_entries_to_free(s) ? 1 : 30));
 	s->looked_ns = now;
-	lb_timer_start(s->account->loop, t, giving ? NAT_BUSY_MS : nat_look_ms(s));
+	if (giving || !nat_doze(s))
+		lb_timer_start(s->account->loop, t, giving ? NAT_BUSY_MS : nat_look_ms(s));
 }
 
 /* --- the host --------------------------------------------------------------------------------- */
@@ -256,6 +286,21 @@ void lb_nat_flows_note_masquerading(struct lb_nat_flows *f, bool possible)
 
 	if (__atomic_exchange_n(&f->grafts->spares_ports, !needed, __ATOMIC_SEQ_CST) && needed)
 		lb_nat_void_leases(f->nat);
+}
+
+void lb_nat_flows_check(struct lb_nat_flows *f)
+{
+	if (!lb_nat_flows_doze(f))
+		return;
+	lb_nat_ring_follow_conntrack(f);
+	/* A backend has been removed. */
+	if (nat_has_marks(f))
+		lb_nat_flows_wake(f);
+}
+
+struct lb_nat_claims *lb_nat_flows_claims(struct lb_nat_flows *f)
+{
+	return &f->claims;
 }
 
 /* --- start and stop --------------------------------------------------------------------------- */
@@ -305,7 +350,8 @@ void lb_nat_shard_start(struct lb_nat_shard *s, struct lb_flow_table *table)
 	if (nat_count_running(f, 1) == s->shard.count)
 		(void)nat_give_entries(s);
 	s->looked_ns = s->second_ns = nat_now_ns(s);
-	nat_note_time(s, &f->busy_ns);
+	if (lb_nat_is_adopted(f->nat))
+		nat_note_time(s, &f->busy_ns);
 	if (nat_is_first(s))
 		f->lost = lb_nat_count(f->nat, LB_NAT_COUNT_LOST);
 	lb_timer_start(s->account->loop, &s->look, 0);

@@ -15,12 +15,13 @@
 #include "tcp/table/table.h"
 
 /*
- * `ct count` and connlimit count a connection until its entry in conntrack is gone, so an end wakes
- * the daemon up. While more follow, it polls at this distance, which the loop rounds up to about 4
- * ms. The kernel itself counts an ended connection as long (nf_conncount.c, HZ=250).
+ * `ct count` and connlimit count a connection until its entry in conntrack is gone. Where a rule has
+ * one, an end wakes the daemon up. While more follow closely, it polls at this distance, which the
+ * loop rounds up to about 4 ms. The kernel itself counts an ended connection as long (nf_conncount.c, HZ=250).
  */
 #define LB_NAT_POLL_MS 3u
 
+struct lb_nat_claims;
 struct lb_nat_flows;
 /* One worker's part. */
 struct lb_nat_shard;
@@ -40,6 +41,14 @@ void lb_nat_flows_note_routes(struct lb_nat_flows *f, uint32_t routings);
  * To be called each second.
  */
 void lb_nat_flows_note_masquerading(struct lb_nat_flows *f, bool possible);
+
+/* Says whether the firewall may count open connections, as it is assumed to at first. */
+void lb_nat_flows_note_counting(struct lb_nat_flows *f, bool possible);
+/* Whether the path has no work for any shard: see MARKS in lb/nat_lease.h. Any thread. */
+bool lb_nat_flows_doze(const struct lb_nat_flows *f);
+/* Looks for work that has come while the shards doze. To be called each second, too. */
+void lb_nat_flows_check(struct lb_nat_flows *f);
+struct lb_nat_claims *lb_nat_flows_claims(struct lb_nat_flows *f);
 
 /* --- in the thread of the shard's worker, or before it runs ----------------------------------- */
 

@@ -6,13 +6,14 @@
 #include <pthread.h>
 
 #include "kernel/records.h"
+#include "loop/doze.h"
 #include "tcp/nat/claims.h"
 #include "tcp/nat/flows.h"
 #include "tcp/nat/timeouts.h"
 #include "tcp/table/closed.h"
 
 #define NAT_SECOND_NS 1000000000ull
-/* Time between two looks, while flows end and while none does. */
+/* Time between two looks, while many flows end and otherwise. */
 #define NAT_BUSY_MS 20u
 #define NAT_IDLE_MS 125u
 
@@ -32,6 +33,7 @@ struct lb_nat_shard {
 	struct lb_flow_table *table; /* NULL: stopped */
 	/* flows.c */
 	struct lb_timer look;
+	struct lb_doze doze;
 	uint64_t looked_ns, second_ns;
 	uint32_t swept; /* entries of its share that the program has swept in this round */
 	/* source.c */
@@ -55,11 +57,14 @@ struct lb_nat_flows {
 	struct lb_grafts *grafts;
 	pthread_mutex_t lock; /* for reading the ring, and for <running> */
 	uint32_t running;     /* shards that have started */
+	uint64_t closed_ns; /* under <lock>: when the end of a client's connection was last read */
 	struct lb_rotation rotation;
 	/* These members are atomic. */
 	uint64_t record_ns; /* when a flow last ended */
+	uint64_t crowd_ns;  /* when the ring last had hundreds of items in a second */
 	uint64_t busy_ns;   /* when there was last a flow, or the end of one */
-	bool closed;        /* a client's connection has ended since the last poll */
+	bool closed;        /* since the last poll, an end has come soon after another */
+	bool uncounted;     /* no rule of the firewall counts open connections */
 	bool polls;         /* ends do not wake the daemon up */
 	uint32_t routings;  /* see lb_nat_flows_note_routes() */
 	uint64_t routed_ns; /* flows that began later have these routes; 0: none is known to */
@@ -86,6 +91,13 @@ static inline void nat_note_time(const struct lb_nat_shard *s, uint64_t *ns)
 		__atomic_store_n(ns, nat_now_ns(s), __ATOMIC_RELAXED);
 }
 
+/* Whether *ns, which other shards write too, is less than <length_ns> ago. */
+static inline bool nat_is_recent(const struct lb_nat_shard *s, const uint64_t *ns,
+				 uint64_t length_ns)
+{
+	return __atomic_load_n(ns, __ATOMIC_RELAXED) + length_ns > nat_now_ns(s);
+}
+
 /* A worker that has just got the turn, or flows to watch, may be used to rare looks. */
 static inline void nat_look_soon(struct lb_nat_shard *s)
 {
@@ -95,6 +107,8 @@ static inline void nat_look_soon(struct lb_nat_shard *s)
 
 /* --- flows.c ---------------------------------------------------------------------------------- */
 
+/* Ends the doze of all shards and flow tables. Any thread. */
+void lb_nat_flows_wake(struct lb_nat_flows *f);
 /* Counts a slice of what has ended: lb_flow_source.count_ended. */
 bool lb_nat_shard_count_ended(struct lb_flow_source *source, uint32_t *slices);
 
@@ -105,6 +119,8 @@ void lb_nat_ring_start(struct lb_nat_shard *s);
 void lb_nat_ring_stop(struct lb_nat_shard *s);
 /* Reads one slice, also out of turn. True: more may wait, and another slice follows soon. */
 bool lb_nat_ring_read(struct lb_nat_shard *s);
+/* Finds out whether conntrack is in use. Any thread. */
+void lb_nat_ring_follow_conntrack(struct lb_nat_flows *f);
 /* If it is the turn of <s>, reads what has made no event. To be called at regular times. */
 void lb_nat_ring_look(struct lb_nat_shard *s);
 /* Lets all waiting clients look for a slot again. The first shard only. */

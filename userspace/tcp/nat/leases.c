@@ -89,9 +89,9 @@ static bool lease_is_helped(const struct lb_nat_terms *terms, struct lb_backend 
 
 	if (__atomic_load_n(&b->nat_helped_ns, __ATOMIC_RELAXED) > terms->void_ns)
 		return true;
-	if (!lb_tuple_of_socket(client_fd, &both[1]))
+	if (client_fd >= 0 && !lb_tuple_of_socket(client_fd, &both[1]))
 		return lb_conntrack_is_used();
-	if (lb_conntrack_help(both, 2) == LB_CONNTRACK_UNHELPED)
+	if (lb_conntrack_help(both, client_fd >= 0 ? 2 : 1) == LB_CONNTRACK_UNHELPED)
 		return false;
 	__atomic_store_n(&b->nat_helped_ns, began_ns, __ATOMIC_RELAXED);
 	return true;
@@ -136,7 +136,7 @@ static void lease_lift_bar(struct lb_nat *nat, const struct lb_nat_backend *shar
 uint32_t lb_nat_lease_obstacle(struct lb_nat *nat, const struct lb_backend *b, bool ipv6)
 {
 	const struct lb_nat_backend *shared = __atomic_load_n(&b->nat, __ATOMIC_ACQUIRE);
-	uint64_t refused = __atomic_load_n(&b->nat_refused_ns, __ATOMIC_SEQ_CST), granted, length;
+	uint64_t refused = __atomic_load_n(&b->nat_refused_ns, __ATOMIC_SEQ_CST);
 	const struct lb_nat_terms *terms = lb_nat_terms(nat);
 	const struct lb_nat_lease *lease;
 	uint32_t why;
@@ -151,14 +151,31 @@ uint32_t lb_nat_lease_obstacle(struct lb_nat *nat, const struct lb_backend *b, b
 		why = LB_NAT_COUNT_UP_CONNTRACK;
 	if (why || refused <= terms->void_ns)
 		return why;
-	granted = __atomic_load_n(&lease->granted_ns, __ATOMIC_SEQ_CST);
-	length = lb_nat_lease_ns(terms, lease);
-	return length && !lb_nat_holds(terms, granted, length, lb_clock_ns())
-		       ? LB_NAT_COUNT_UP_LEASE
-		       : 0;
+	return lb_nat_is_leased(terms, lease, lb_clock_ns()) ? 0 : LB_NAT_COUNT_UP_LEASE;
 }
 
-void lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int client_fd, int fd,
+/* Ends <lease> if it is from before <ns>. */
+static void lease_end(struct lb_nat_lease *lease, uint64_t ns)
+{
+	__u64 granted = __atomic_load_n(&lease->granted_ns, __ATOMIC_RELAXED);
+
+	if (granted >= ns)
+		return;
+	for (uint32_t i = 0; i < LB_NAT_SOURCES_MAX; i++)
+		__atomic_store_n(&lease->reached_ns[i], 0, __ATOMIC_RELAXED);
+	__atomic_compare_exchange_n(&lease->granted_ns, &granted, 0, false, __ATOMIC_SEQ_CST,
+				    __ATOMIC_SEQ_CST);
+}
+
+void lb_nat_lease_revoke(struct lb_nat *nat, const struct lb_backend *b, uint64_t began_ns)
+{
+	const struct lb_nat_backend *shared = __atomic_load_n(&b->nat, __ATOMIC_ACQUIRE);
+
+	if (shared)
+		lease_end(lease_of(nat, shared), began_ns);
+}
+
+bool lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int client_fd, int fd,
 		       uint64_t began_ns)
 {
 	const struct lb_nat_backend *shared = __atomic_load_n(&b->nat, __ATOMIC_ACQUIRE);
@@ -168,7 +185,7 @@ void lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int client_fd, 
 	uint64_t granted, refused, earned, length;
 
 	if (!shared)
-		return;
+		return true;
 	lease = lease_of(nat, shared);
 	granted = __atomic_load_n(&lease->granted_ns, __ATOMIC_RELAXED);
 	refused = __atomic_load_n(&b->nat_refused_ns, __ATOMIC_RELAXED);
@@ -179,13 +196,13 @@ void lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int client_fd, 
 	    !lease_tuple_of(fd, shared, &tuple) ||
 	    !lb_nat_covers(terms, shared, ntohs(tuple.sport)) ||
 	    tuple.transparent != __atomic_load_n(&lease->transparent, __ATOMIC_SEQ_CST))
-		return;
+		return true;
 	refused = lease_is_untranslated(nat, shared, lease->local, &tuple, began_ns) ? 0 : began_ns;
 	if (!refused && lease_is_helped(terms, b, client_fd, &tuple, began_ns))
 		refused = began_ns;
 	__atomic_store_n(&b->nat_refused_ns, refused, __ATOMIC_SEQ_CST);
 	if (refused)
-		return;
+		return false;
 	lease_lift_bar(nat, shared);
 	earned = tuple.transparent ? began_ns
 				   : lease_note_source(lease, shared, tuple.daddr, began_ns);
@@ -197,4 +214,5 @@ void lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int client_fd, 
 	 */
 	if (tuple.transparent != __atomic_load_n(&lease->transparent, __ATOMIC_SEQ_CST))
 		__atomic_store_n(&lease->granted_ns, 0, __ATOMIC_SEQ_CST);
+	return true;
 }

@@ -32,12 +32,11 @@
 #include "tcp/nat/plain_ports.h"
 #include "tcp/nat/routes.h"
 #include "tcp/nat/rules.h"
+#include "tcp/nat/steady.h"
 #include "tcp/table/check/trust.h"
 
 /* Time between two checks for lost packets and shortages. */
 #define CHECK_MS 5000u
-/* Time between two checks of the sysctls, and of what bars whole rules. */
-#define SYSCTLS_MS 1000u
 /* Least time between two warnings about a shortage. */
 #define WARN_MS 60000u
 /* After a change of addresses or routes, others usually follow at once. */
@@ -63,14 +62,16 @@ struct lb_nat_service {
 	char obstacle_text[192];
 	uint32_t unprobed; /* rules that net.ipv4.tcp_mtu_probing keeps from the kernel */
 	struct lb_firewall firewall;
+	struct lb_nat_steady steady;
 	unsigned int questions;          /* those that the rules on the path have for it */
 	uint64_t ports_seen, flows_seen; /* counts at the last warning */
 	uint64_t warned_ms;              /* when that was; 0: never */
 	struct lb_thread thread;
 	struct lb_host_subscriber changes;
-	struct lb_timer check, sysctls;
-	bool rerouted;     /* routes or addresses have changed since the last check */
-	uint64_t moved_ns; /* lb_sources_moved_ns() at the last change of routes */
+	struct lb_timer check;
+	struct lb_timer unreported; /* looks at what the kernel does not report, such as sysctls */
+	bool rerouted;              /* routes or addresses have changed since the last check */
+	uint64_t moved_ns;          /* lb_sources_moved_ns() at the last change of routes */
 };
 
 /* --- this host -------------------------------------------------------------------------------- */
@@ -188,7 +189,8 @@ static bool nat_keeps_addresses(const struct lb_config *config)
 static void nat_follow_firewall(struct lb_nat_service *n)
 {
 	lb_nat_plain_ports_follow(n->nat, &n->firewall,
-				  n->questions | LB_FIREWALL_NAT | LB_FIREWALL_CLAMPS);
+				  n->questions | LB_FIREWALL_NAT | LB_FIREWALL_CLAMPS |
+					  LB_FIREWALL_STEADY);
 	lb_firewall_clamps(&n->firewall, &n->routes.clamps);
 	__atomic_store_n(&lb_nat_terms(n->nat)->source_rules,
 			 n->questions & LB_FIREWALL_SOURCES
@@ -252,15 +254,15 @@ static void nat_log_shortage(struct lb_nat_service *n)
 
 /* --- the thread ------------------------------------------------------------------------------- */
 
-/* Call it after nat_follow_firewall(), without the lock. */
-static void nat_follow_masquerading(struct lb_nat_service *n)
+/*
+ * Renews or ends leases and claims. The caller holds the lock, and has followed the firewall since
+ * <since_ns>. For <reported> see lb_nat_steady_check().
+ */
+static void nat_follow_leases(struct lb_nat_service *n, uint64_t since_ns, bool reported)
 {
-	bool possible;
-
-	pthread_mutex_lock(&n->lock);
-	possible = lb_firewall_may_masquerade(&n->firewall);
-	pthread_mutex_unlock(&n->lock);
-	lb_nat_flows_note_masquerading(n->env->flows, possible);
+	lb_nat_flows_note_masquerading(n->env->flows, lb_firewall_may_masquerade(&n->firewall));
+	lb_nat_flows_check(n->env->flows);
+	lb_nat_steady_check(&n->steady, &n->firewall, since_ns, reported);
 }
 
 static void nat_on_host_timer(struct lb_timer *t)
@@ -268,20 +270,24 @@ static void nat_on_host_timer(struct lb_timer *t)
 	struct lb_nat_service *n = lb_container_of(t, struct lb_nat_service, check);
 
 	pthread_mutex_lock(&n->lock);
-	if (n->open) {
+	/* Without flows, only changes that the kernel has reported are worth the time. */
+	if (n->open && (n->rerouted || n->obstacle || !lb_nat_flows_doze(n->env->flows))) {
 		nat_follow_host(n, RENEW_MAX);
 		nat_log_shortage(n);
 	}
-	if (n->rerouted)
+	if (n->rerouted) {
 		lb_nat_void_leases(n->nat);
+		lb_nat_upkeep_look(n->steady.upkeep);
+	}
 	n->rerouted = false;
 	pthread_mutex_unlock(&n->lock);
 	lb_timer_start(n->thread.loop, t, CHECK_MS);
 }
 
-static void nat_on_sysctls_timer(struct lb_timer *t)
+static void nat_on_unreported_timer(struct lb_timer *t)
 {
-	struct lb_nat_service *n = lb_container_of(t, struct lb_nat_service, sysctls);
+	struct lb_nat_service *n = lb_container_of(t, struct lb_nat_service, unreported);
+	const uint64_t since_ns = lb_clock_ns();
 
 	pthread_mutex_lock(&n->lock);
 	nat_follow_firewall(n);
@@ -291,26 +297,29 @@ static void nat_on_sysctls_timer(struct lb_timer *t)
 		lb_nat_rules_check_obstacles(n->rules);
 	if (n->open && !n->rerouted)
 		lb_nat_flows_note_routes(n->env->flows, n->changes.routings);
+	nat_follow_leases(n, since_ns, false);
 	pthread_mutex_unlock(&n->lock);
-	nat_follow_masquerading(n);
-	lb_timer_start(n->thread.loop, t, SYSCTLS_MS);
+	lb_timer_start(n->thread.loop, t, lb_nat_steady_check_ms(&n->steady));
 }
 
 static void nat_on_changes(struct lb_host_subscriber *s, unsigned int subjects)
 {
 	struct lb_nat_service *n = lb_container_of(s, struct lb_nat_service, changes);
-	uint64_t moved_ns = lb_sources_moved_ns();
+	uint64_t moved_ns = lb_sources_moved_ns(), since_ns = lb_clock_ns();
 	bool settles = n->rerouted, moved = moved_ns != n->moved_ns;
 
 	/* A new rule for connections to backends holds at once, not when their leases run out. */
-	if (subjects & LB_CHANGE_FILTERS) {
+	if (subjects & LB_CHANGE_TC)
 		lb_nat_void_leases(n->nat);
+	else if (subjects & LB_CHANGE_FIREWALL)
+		lb_nat_steady_judge(&n->steady, &s->firewall);
+	if (subjects & LB_CHANGE_FILTERS) {
 		pthread_mutex_lock(&n->lock);
 		nat_follow_firewall(n);
 		if (n->open && lb_nat_routes_lack_clamps(&n->routes))
 			nat_follow_host(n, LB_NAT_RENEW_ALL);
+		nat_follow_leases(n, since_ns, subjects & LB_CHANGE_FIREWALL);
 		pthread_mutex_unlock(&n->lock);
-		nat_follow_masquerading(n);
 	}
 	if (!(subjects & LB_CHANGE_ROUTING))
 		return;
@@ -333,7 +342,7 @@ static int nat_start(struct lb_nat_service *n)
 	if (err)
 		return err;
 	lb_timer_start(n->thread.loop, &n->check, CHECK_MS);
-	lb_timer_start(n->thread.loop, &n->sysctls, SYSCTLS_MS);
+	lb_timer_start(n->thread.loop, &n->unreported, lb_nat_steady_check_ms(&n->steady));
 	err = lb_host_subscribe(n->host, n->thread.loop, &n->changes);
 	return err ? err : lb_thread_start(&n->thread, n->thread.loop, "nat");
 }
@@ -369,6 +378,7 @@ static void nat_reserve_addresses(struct lb_nat_service *n, const struct lb_conf
 void lb_nat_service_open_path(struct lb_nat_service *n, struct lb_nat_env *env)
 {
 	int err = n && !n->begun ? lb_nat_begin(n->nat) : 0;
+	const uint64_t since_ns = lb_clock_ns();
 	uint32_t backends;
 
 	if (err) {
@@ -395,7 +405,9 @@ void lb_nat_service_open_path(struct lb_nat_service *n, struct lb_nat_env *env)
 	nat_follow_host(n, backends);
 	if (!n->obstacle && n->named)
 		__atomic_store_n(&lb_nat_config(n->nat)->proven, 1, __ATOMIC_RELAXED);
+	nat_follow_leases(n, since_ns, false);
 	pthread_mutex_unlock(&n->lock);
+	lb_nat_upkeep_retry(n->steady.upkeep);
 }
 
 void lb_nat_service_expect(struct lb_nat_service *n, const struct lb_rule *rule,
@@ -438,11 +450,13 @@ int lb_nat_service_new(struct lb_nat_service **ret, struct lb_nat_env *env)
 	n->changes.fn = nat_on_changes;
 	pthread_mutex_init(&n->lock, NULL);
 	lb_timer_init(&n->check, nat_on_host_timer);
-	lb_timer_init(&n->sysctls, nat_on_sysctls_timer);
+	lb_timer_init(&n->unreported, nat_on_unreported_timer);
 	n->ports_seen = lb_nat_count(n->nat, LB_NAT_COUNT_UP_PORT);
 	n->flows_seen = lb_nat_count(n->nat, LB_NAT_COUNT_UP_FLOWS);
 	env->trust->nat.answered = lb_nat_count(n->nat, LB_NAT_COUNT_ESTABLISHED);
-	err = lb_nat_rules_new(&n->rules, env);
+	err = lb_nat_steady_init(&n->steady, env->backends, env->flows);
+	if (!err)
+		err = lb_nat_rules_new(&n->rules, env);
 	if (!err)
 		err = nat_start(n);
 	if (!err)
@@ -460,6 +474,7 @@ void lb_nat_service_free(struct lb_nat_service **pn)
 	lb_thread_stop(&n->thread);
 	lb_host_unsubscribe(n->host, &n->changes);
 	lb_loop_free(n->thread.loop);
+	lb_nat_steady_fini(&n->steady);
 	if (n->rules)
 		lb_nat_service_release(n);
 	lb_nat_clients_forget(n->env);

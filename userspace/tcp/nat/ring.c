@@ -19,6 +19,9 @@
 #define TURN_WORK LB_RECORDS_SLICE
 #define TURN_NS   (NAT_SECOND_NS / 2)
 
+/* Polls cost less than wake-ups only while ends follow each other within this time. */
+#define DENSE_NS (NAT_SECOND_NS / 1000)
+
 /* --- waiting clients -------------------------------------------------------------------------- */
 
 /* Lets clients look again that wait where ring_note_slot() found a slot. */
@@ -41,8 +44,18 @@ static void ring_note_slot(struct lb_nat_shard *s, const struct lb_rule *rule, u
 	s->waiting = rule;
 }
 
+static bool ring_has_waiters(const struct lb_nat_flows *f)
+{
+	for (uint32_t i = 0; i < lb_nat_backends_rules(f->backends); i++)
+		if (lb_nat_has_waiters(lb_nat_rule(f->nat, i)))
+			return true;
+	return false;
+}
+
 void lb_nat_ring_serve_queues(struct lb_nat_shard *s)
 {
+	if (!ring_has_waiters(s->flows))
+		return;
 	for (uint32_t i = 0; i < lb_nat_backends_used(s->flows->backends); i++) {
 		const struct lb_graft_owner *owner = lb_nat_backends_owner(s->flows->backends, i);
 
@@ -120,6 +133,8 @@ static void ring_handle_notices(struct lb_nat_shard *s)
 			ring_on_closed(s, n);
 		else if (n->kind == LB_NAT_NOTICE_HELD)
 			lb_nat_rescue(s, n->index);
+		else if (n->kind == LB_NAT_NOTICE_BUSY)
+			lb_nat_flows_wake(s->flows);
 		else
 			s->work += lb_nat_claims_answer(&s->flows->claims, n);
 	}
@@ -140,8 +155,11 @@ static void ring_keep_notice(void *arg, const struct lb_nat_notice *n)
 	struct lb_nat_shard *s = arg;
 
 	s->slice.notices[s->slice.notices_count++] = *n;
-	if (n->kind == LB_NAT_NOTICE_CLOSED)
+	if (n->kind != LB_NAT_NOTICE_CLOSED)
+		return;
+	if (s->flows->closed_ns + DENSE_NS > nat_now_ns(s))
 		__atomic_store_n(&s->flows->closed, true, __ATOMIC_RELAXED);
+	s->flows->closed_ns = nat_now_ns(s);
 }
 
 /* True: the slice is full. */
@@ -159,6 +177,8 @@ static bool ring_take_slice(struct lb_nat_shard *s)
 		s->work = 0;
 	}
 	s->work += s->slice.records_count + s->slice.notices_count;
+	if (s->work >= TURN_WORK)
+		nat_note_time(s, &s->flows->crowd_ns);
 	return full;
 }
 
@@ -202,25 +222,36 @@ static void ring_begin_reading(struct lb_nat_shard *s)
 
 /* --- wake-ups and polls ----------------------------------------------------------------------- */
 
+/* Whether the entries of ended connections have to leave conntrack at once: see LB_NAT_POLL_MS. */
+static bool ring_has_to_hurry(const struct lb_nat_flows *f)
+{
+	return lb_nat_terms(f->nat)->tracked && !__atomic_load_n(&f->uncounted, __ATOMIC_RELAXED);
+}
+
 static void ring_set_eager(struct lb_nat_flows *f)
 {
 	__atomic_store_n(&lb_nat_config(f->nat)->eager,
-			 lb_nat_terms(f->nat)->tracked &&
-				 !__atomic_load_n(&f->polls, __ATOMIC_RELAXED),
+			 ring_has_to_hurry(f) && !__atomic_load_n(&f->polls, __ATOMIC_RELAXED),
 			 __ATOMIC_SEQ_CST);
 }
 
-static void ring_follow_conntrack(struct lb_nat_flows *f)
+void lb_nat_ring_follow_conntrack(struct lb_nat_flows *f)
 {
 	__atomic_store_n(&lb_nat_terms(f->nat)->tracked, lb_conntrack_is_used(), __ATOMIC_SEQ_CST);
+	ring_set_eager(f);
+}
+
+void lb_nat_flows_note_counting(struct lb_nat_flows *f, bool possible)
+{
+	__atomic_store_n(&f->uncounted, !possible, __ATOMIC_RELAXED);
 	ring_set_eager(f);
 }
 
 /* Decides whether further ends wake the daemon up. True: it has to poll instead. */
 static bool ring_has_to_poll(struct lb_nat_flows *f)
 {
-	bool polls = __atomic_exchange_n(&f->closed, false, __ATOMIC_RELAXED) &&
-		     lb_nat_terms(f->nat)->tracked;
+	bool polls =
+		__atomic_exchange_n(&f->closed, false, __ATOMIC_RELAXED) && ring_has_to_hurry(f);
 	bool polled = __atomic_exchange_n(&f->polls, polls, __ATOMIC_RELAXED);
 
 	if (polls != polled)
@@ -248,7 +279,7 @@ void lb_nat_ring_look(struct lb_nat_shard *s)
 {
 	if (!s->reads || !lb_rotation_has_turn(&s->seat))
 		return;
-	ring_follow_conntrack(s->flows);
+	lb_nat_ring_follow_conntrack(s->flows);
 	ring_begin_reading(s);
 }
 
@@ -273,7 +304,7 @@ void lb_nat_ring_start(struct lb_nat_shard *s)
 	if (!lb_rotation_has_turn(&s->seat))
 		return;
 	__atomic_store_n(&s->flows->polls, false, __ATOMIC_RELAXED);
-	ring_follow_conntrack(s->flows);
+	lb_nat_ring_follow_conntrack(s->flows);
 }
 
 void lb_nat_ring_stop(struct lb_nat_shard *s)

@@ -34,10 +34,17 @@ static bool source_has_flows(struct lb_flow_source *source)
 {
 	const struct lb_nat_shard *s = source_shard_of(source);
 
-	for (uint32_t i = 0; s->table && i < lb_nat_backends_used(s->flows->backends); i++)
+	if (!s->table)
+		return false;
+	lb_nat_backends_for_each_marked (i, s->flows->backends)
 		if (__atomic_load_n(&lb_nat_backend(s->flows->nat, i)->flows, __ATOMIC_RELAXED))
 			return true;
 	return false;
+}
+
+static bool source_dozes(struct lb_flow_source *source)
+{
+	return lb_nat_flows_doze(source_shard_of(source)->flows);
 }
 
 static void source_count_in(struct lb_nat_shard *s, uint32_t entry, uint32_t backend)
@@ -186,6 +193,8 @@ static void source_take_back(struct lb_flow_source *source, uint32_t entry)
 
 	__atomic_store_n(&source_entry_of(s, entry)->owner, LB_GRAFT_BY_PROGRAM, __ATOMIC_RELEASE);
 	nat_note_time(s, &s->flows->busy_ns);
+	if (lb_nat_flows_doze(s->flows))
+		lb_nat_flows_wake(s->flows);
 }
 
 /* --- handshakes ------------------------------------------------------------------------------- */
@@ -328,6 +337,7 @@ void lb_nat_source_init(struct lb_nat_shard *s)
 		.cut_half_open = source_cut_half_open,
 		.take_back = source_take_back,
 		.has_flows = source_has_flows,
+		.dozes = source_dozes,
 		.count_ended = lb_nat_shard_count_ended,
 		.inherits = lb_nat_is_adopted(s->flows->nat),
 	};

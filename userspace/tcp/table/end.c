@@ -31,6 +31,8 @@
 #define DUE_SLICE 512u
 /* Least time between two such iterations, so that entries gather for a batch. */
 #define DUE_PAUSE_MS 20u
+/* The same while so few linger that a wake-up costs more than their removal. */
+#define FEW_PAUSE_MS 100u
 /*
  * So often a flow lives on after a reset. Nothing checks a flow that lingers, so a client could
  * escape a ban by repeating resets that the backend drops.
@@ -293,7 +295,7 @@ static void end_on_due(struct lb_timer *t)
 		}
 	}
 	end_return(ft, returning, count);
-	end_arm_due(ft, DUE_PAUSE_MS);
+	end_arm_due(ft, ft->ended_count < DUE_SLICE ? FEW_PAUSE_MS : DUE_PAUSE_MS);
 }
 
 static void end_on_ring(struct lb_rotation_seat *seat)

@@ -17,8 +17,10 @@
 #include "config/config.h"
 #include "flow/slots.h"
 #include "kernel/graft/table.h"
+#include "loop/doze.h"
 #include "rule/find.h"
 #include "tcp/table/check/trust.h"
+#include "tcp/table/shard.h"
 
 struct lb_failed_tries;
 struct lb_flow_events;
@@ -111,7 +113,15 @@ struct lb_grafts {
 	struct lb_flow_events *events;
 	/* The last result of lb_graft_table_follow(), for a flow table that starts. */
 	struct lb_changes last_changes;
+	struct lb_doze sweeps[LB_SHARDS_MAX]; /* of the flow tables */
 };
+
+/* Lets the sweeps of all flow tables go on, because there may be flows now. Any thread. */
+static inline void lb_grafts_wake(struct lb_grafts *grafts)
+{
+	for (size_t i = 0; i < LB_SHARDS_MAX; i++)
+		lb_doze_wake(&grafts->sweeps[i]);
+}
 
 /* Prepares the entries of <table>. Those that are free by their stage can be taken. 0 or -errno. */
 int lb_grafts_new(struct lb_grafts **ret, struct lb_graft_table *table,

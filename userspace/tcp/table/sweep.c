@@ -379,6 +379,29 @@ static void sweep_begin_part(struct lb_flow_table *ft, uint32_t entries)
 		lb_grafts_fit_index(ft->grafts);
 }
 
+static bool sweep_is_idle(const struct lb_flow_table *ft)
+{
+	struct lb_flow_source *source = ft->opts.source;
+
+	return !ft->left && !ft->hurry_again_ns && !ft->awaits_older && !ft->foreign_count &&
+	       !__atomic_load_n(&ft->grafts->kept, __ATOMIC_SEQ_CST) &&
+	       !lb_flow_table_has_returned(ft) &&
+	       (!source || (source->dozes && source->dozes(source)));
+}
+
+/* True: the sweep dozes now. */
+static bool sweep_doze(struct lb_flow_table *ft)
+{
+	struct lb_doze *doze = &ft->grafts->sweeps[ft->opts.shard.index];
+
+	if (!sweep_is_idle(ft))
+		return false;
+	lb_doze_begin(doze, ft->loop, &ft->sweep);
+	if (!sweep_is_idle(ft))
+		lb_doze_wake(doze);
+	return true;
+}
+
 static void sweep_on_timer(struct lb_timer *t)
 {
 	struct lb_flow_table *ft = lb_container_of(t, struct lb_flow_table, sweep);
@@ -400,6 +423,8 @@ static void sweep_on_timer(struct lb_timer *t)
 	lb_graft_conntrack_flush(&holds);
 	lb_readmit_flush(ft);
 	ft->early_holds = holds.early;
+	if (sweep_doze(ft))
+		return;
 	passed_ms = MIN((table_now_ns(ft) - ft->part_ns) / 1000000, SWEEP_MS / SWEEP_PARTS - 1);
 	lb_timer_start(ft->loop, t, ft->hurry || ft->left ? 1 : SWEEP_MS / SWEEP_PARTS - passed_ms);
 }

@@ -49,6 +49,12 @@ uint32_t lb_flow_table_entries(const struct lb_flow_table *ft)
 	return lb_graft_table_entries(ft->grafts->table);
 }
 
+void lb_flow_table_set_source(struct lb_flow_table *ft, struct lb_flow_source *source)
+{
+	ft->opts.source = source;
+	lb_grafts_wake(ft->grafts);
+}
+
 bool lb_flow_table_has_flows(const struct lb_flow_table *ft)
 {
 	return __atomic_load_n(&ft->grafts->kept, __ATOMIC_RELAXED) ||

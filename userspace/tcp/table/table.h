@@ -40,6 +40,8 @@ struct lb_flow_source {
 	/* Gets back an entry whose flow has ended and lingered, and frees it with its keys. */
 	void (*take_back)(struct lb_flow_source *s, uint32_t entry);
 	bool (*has_flows)(struct lb_flow_source *s);
+	/* Whether it has no flow, and will call lb_grafts_wake() before the next. May be NULL. */
+	bool (*dozes)(struct lb_flow_source *s);
 	/* Counts and logs a slice of the flows that have ended: lb_flow_store_ops.count_rest. */
 	bool (*count_ended)(struct lb_flow_source *s, uint32_t *slices);
 	/*
@@ -86,6 +88,8 @@ void lb_graft_details(struct lb_flow_details *d, struct lb_graft_table *t, uint3
 
 /* Returns the number of entries in the kernel's table, those of other shards too. */
 uint32_t lb_flow_table_entries(const struct lb_flow_table *ft);
+/* Gives a table that has had no source one, which has no flows yet. */
+void lb_flow_table_set_source(struct lb_flow_table *ft, struct lb_flow_source *source);
 /* Whether any shard has a living flow, or the kernel's program still has one (lb/nat.h). */
 bool lb_flow_table_has_flows(const struct lb_flow_table *ft);
 /*

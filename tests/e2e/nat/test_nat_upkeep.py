@@ -1,0 +1,200 @@
+# SPDX-License-Identifier: MIT
+"""
+Quiet backends take the path nat: the daemon earns their leases by handshakes of its own, and the
+leases last while nothing changes. A rule against a backend holds within lease_ms all the same.
+"""
+import contextlib
+import re
+import time
+
+import pytest
+
+from lbtest.nat import BACK, addr, ask, leased, names, nat_rule, says_its_port, serve
+from lbtest.net import BACKEND, BACKEND_ADDR, LB, LB_ADDR
+from lbtest.process import PATIENCE, run, wait_until
+from lbtest.settling import wait_followed
+
+LEASE = 1.0 * PATIENCE
+TO = BACKEND_ADDR[4]
+# Like a host with containers, so that ports need claims.
+FIREWALL = """
+set bans { type ipv4_addr; flags interval; }
+set users { type uid; }
+chain in { type filter hook input priority 0; ip saddr @bans drop; ct state invalid drop; }
+chain out { type filter hook output priority 0; ip daddr @bans reject; meta skuid @users reject; }
+chain post { type nat hook postrouting priority 100; ip saddr 172.17.0.0/16 masquerade; }
+"""
+
+
+def nft(net, command):
+    run(*net.inside(LB), "nft", command)
+
+
+def start(leased, count=1, **keys):
+    rule = nat_rule([addr(i) for i in range(count)], retries=0, **keys)
+    return leased(rule, lease_ms=int(1000 * LEASE))
+
+
+def paths(net, d, count):
+    skip = len(d.flows())
+    ask(net, count)
+    return {(f["carrier"], f["why"]) for f in d.wait_flows(count, skip=skip)}
+
+
+def handshakes(net):
+    """The connections that the load balancer's host has begun with a socket."""
+    counters = run(*net.inside(LB), "cat", "/proc/net/snmp").stdout
+    head, values = re.findall(r"^Tcp: (.*)", counters, re.M)
+    return int(values.split()[head.split().index("ActiveOpens")])
+
+
+def test_the_first_client_of_each_backend_takes_the_path(net, leased, serve):
+    accepted = []
+
+    def count(conn, stop):
+        accepted.append(conn.getsockname()[1])
+        says_its_port(conn, stop)
+    for i in range(20):
+        serve(i, count)
+    with net.nft(LB, FIREWALL):
+        d = start(leased, 20)
+        assert not accepted, "the backends' applications have seen the daemon's handshakes"
+        assert not run(*net.inside(BACKEND), "ss", "-Htn", "state", "syn-recv").stdout
+        assert paths(net, d, 20) == {("nat", "none")}
+        assert len(accepted) == 20
+        d.stop()
+
+
+def test_leases_and_claims_outlast_a_long_pause_without_handshakes(net, leased, serve):
+    serve(0)
+    with net.nft(LB, FIREWALL):
+        d = start(leased)
+        before = handshakes(net)
+        time.sleep(31)  # longer than LB_NAT_CLAIM_NS
+        assert handshakes(net) == before
+        assert paths(net, d, 3) == {("nat", "none")}
+        d.stop()
+
+
+@pytest.mark.parametrize("change", [
+    "add element inet l4e bans { 192.0.2.1 }",
+    "add element inet l4e bans { 192.0.2.7-192.0.2.99 }",
+    "insert rule inet l4e in ip saddr 192.0.2.0/25 drop",
+    "insert rule inet l4e out ip6 daddr 2001:db8::1 drop",
+], ids=["element", "interval", "rule", "ipv6_rule"])
+def test_the_ban_of_a_stranger_ends_no_lease(net, leased, serve, change):
+    serve(0)
+    with net.nft(LB, FIREWALL):
+        nft(net, "add element inet l4e bans { 198.51.100.1 }")
+        d = start(leased)
+        before = handshakes(net)
+        nft(net, change)
+        wait_followed(d.pid)
+        assert paths(net, d, 3) == {("nat", "none")}
+        assert handshakes(net) == before
+        d.stop()
+
+
+def test_a_handshake_follows_any_other_change(net, leased, serve):
+    serve(0)
+    with net.nft(LB, FIREWALL):
+        d = start(leased)
+        before = handshakes(net)
+        nft(net, "add rule inet l4e out tcp dport 25 reject")
+        wait_followed(d.pid)
+        assert handshakes(net) > before
+        assert paths(net, d, 3) == {("nat", "none")}
+        d.stop()
+
+
+@pytest.mark.parametrize("ban", [
+    f"add element inet l4e bans {{ {TO} }}",
+    f"add element inet l4e bans {{ 10.0.0.1-{TO} }}",
+    "add element inet l4e users { 0 }",
+    f"insert rule inet l4e out ip daddr {TO}/8 tcp dport {BACK} reject",
+    f"insert rule inet l4e out ip daddr != 192.0.2.1 tcp dport {BACK} reject",
+    f"insert rule inet l4e out ip daddr & 0.0.0.255 == 0.0.0.{TO.split('.')[3]} "
+    f"tcp dport {BACK} reject",
+    f"insert rule inet l4e out ip saddr {LB_ADDR[4]}/8 tcp dport {BACK} reject",
+], ids=["element", "interval", "user", "prefix", "negation", "mask", "source"])
+def test_a_change_that_concerns_the_backend_holds_at_once(net, leased, serve, ban):
+    serve(0)
+    with net.nft(LB, FIREWALL):
+        nft(net, "add element inet l4e bans { 198.51.100.1 }")
+        d = leased(nat_rule([addr()], retries=0, timeouts={"connect_ms": 200}), lease_ms=3600000)
+        assert paths(net, d, 1) == {("nat", "none")}
+        nft(net, ban)
+        wait_followed(d.pid)
+        assert names(ask(net)) != ["0"]
+        nft(net, "flush chain inet l4e out; flush chain inet l4e in")
+        d.stop()
+
+
+@contextlib.contextmanager
+def expiring_element(net):
+    allowed = f"""set allowed {{ type ipv4_addr; flags timeout; elements = {{ {TO} }} }}
+        chain out {{ type filter hook output priority 0;
+                     tcp dport {BACK} ip daddr != @allowed reject with tcp reset; }}"""
+
+    def forbid():
+        nft(net, f"delete element inet l4e allowed {{ {TO} }}; "
+                 f"add element inet l4e allowed {{ {TO} timeout 1s }}")
+        time.sleep(1)
+    with net.nft(LB, allowed):
+        yield forbid
+
+
+@contextlib.contextmanager
+def legacy_policy(net):
+    def iptables(*words):
+        run(*net.inside(LB), "iptables-legacy", *words)
+    iptables("-A", "OUTPUT", "-p", "tcp", "!", "--dport", str(BACK), "-j", "ACCEPT")
+    try:
+        yield lambda: iptables("-A", "OUTPUT", "-p", "tcp", "-j", "REJECT")
+    finally:
+        iptables("-F")
+
+
+@pytest.mark.parametrize("firewall", [expiring_element, legacy_policy])
+def test_handshakes_renew_short_leases_where_rules_change_unreported(net, leased, serve, firewall):
+    serve(0)
+    with firewall(net) as forbid:
+        d = start(leased)
+        ask(net)
+        time.sleep(3 * LEASE)
+        assert paths(net, d, 2) == {("nat", "none")}
+        forbid()
+        time.sleep(1.05 * LEASE)
+        assert names(ask(net)) != ["0"]
+        d.stop()
+
+
+def test_a_backend_that_a_reload_adds_is_ready_for_its_first_client(net, leased, serve):
+    serve(0)
+    serve(1)
+    with net.nft(LB, FIREWALL):
+        d = start(leased)
+        d.ctl("add", "r", addr(1))
+        wait_followed(d.pid)
+        assert paths(net, d, 4) == {("nat", "none")}
+        d.stop()
+
+
+def test_a_backend_that_was_not_listening_gets_its_lease_from_a_client(net, leased, serve):
+    d = start(leased)
+    serve(0)
+    assert paths(net, d, 1) == {("relay", "lease")}
+    time.sleep(2 * LEASE)
+    assert paths(net, d, 1) == {("nat", "none")}
+    d.stop()
+
+
+def test_the_first_rule_for_the_path_may_come_with_a_reload(net, leased, daemon, serve):
+    serve(0)
+    other = nat_rule([addr(1)], "other", 7551, acceleration="auto",
+                     accept_proxy_protocol=["192.0.2.0/24"])
+    d = daemon({"rules": [other]}).start()
+    d.configure({"rules": [other, nat_rule([addr()], acceleration="auto")]})
+    d.ctl("reload")
+    wait_until(lambda: paths(net, d, 3) == {("nat", "none")}, 10, "the rule takes the path")
+    d.stop()

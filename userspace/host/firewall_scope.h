@@ -1,0 +1,25 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Tells which connections a change of nftables can concern. Tools like fail2ban change the rules
+ * all the time, but each change is about one address.
+ */
+#ifndef LB_HOST_FIREWALL_SCOPE_H
+#define LB_HOST_FIREWALL_SCOPE_H
+
+#include "host/scope.h"
+
+struct nlmsghdr;
+
+/* The set of the last message, which spares a question about the next one. Start from zeros. */
+struct lb_firewall_memo {
+	uint64_t set;   /* a hash of its family, table and name */
+	uint8_t family; /* AF_* of its elements; 0: they are no addresses */
+};
+
+/*
+ * Returns a prefix in which each connection that the notification <n> concerns has an address. In
+ * doubt it has all addresses. Asks the kernel for the type of a set.
+ */
+struct lb_scope lb_firewall_scope_of(const struct nlmsghdr *n, struct lb_firewall_memo *memo);
+
+#endif

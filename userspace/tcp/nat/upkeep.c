@@ -1,0 +1,329 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See upkeep.h. The backend's application must never see a handshake. A socket without TCP_QUICKACK
+ * holds its last ACK back for TCP_DELACK_MAX (tcp_rcv_synsent_state_process), and it is reset
+ * before that. The backend's kernel then forgets the request.
+ */
+#include "tcp/nat/upkeep.h"
+
+#include <errno.h>
+#include <netinet/tcp.h>
+#include <stdlib.h>
+#include <sys/epoll.h>
+#include <sys/param.h>
+#include <unistd.h>
+
+#include "backend/source/source.h"
+#include "base/cleanup.h"
+#include "base/clock.h"
+#include "loop/thread.h"
+#include "tcp/nat/leases.h"
+
+#define SECOND_NS 1000000000ull
+/* Most backends that are kept ready. Where there are more, those with clients in READY_NS are. */
+#define READY_MAX 1024u
+#define READY_NS  (7200 * SECOND_NS)
+/* A backend is in use for so long after a client. On a steady host it then gets a handshake... */
+#define IN_USE_NS (60 * SECOND_NS)
+/* ...when its lease is this old, because the daemon cannot see every cause of a refusal. */
+#define DISTRUST_NS (60 * SECOND_NS)
+/* Time between two rounds without a cause. Every second one renews the claims. */
+#define ROUND_MS     10000u
+#define CLAIM_AGE_NS (15 * SECOND_NS)
+/* Ports that are claimed for all ready backends together. */
+#define CLAIMS_MAX 4096u
+/* Shorter leases than this are left to the clients. */
+#define LEASE_MIN_NS (SECOND_NS / 10)
+/* Handshakes at once, and in a second after a burst of READY_MAX. */
+#define HANDSHAKES_MAX        16u
+#define HANDSHAKES_PER_SECOND 200u
+#define HANDSHAKE_NS          (SECOND_NS / HANDSHAKES_PER_SECOND)
+/* Enough for one repetition of the SYN. */
+#define HANDSHAKE_MS 1500u
+
+struct upkeep_handshake {
+	struct lb_nat_upkeep *u;
+	struct lb_backend *backend; /* with a reference; NULL: the slot is free */
+	uint32_t index;             /* of its entry */
+	uint32_t source;            /* the next one to try; each needs a handshake */
+	uint64_t began_ns;
+	struct lb_watch watch;
+	struct lb_timer timer;
+};
+
+struct lb_nat_upkeep {
+	struct lb_nat *nat;
+	struct lb_nat_backends *backends;
+	struct lb_nat_claims *claims;
+	struct lb_thread thread;
+	/* These three are atomic. */
+	bool asked, helpers;
+	uint64_t retry_ns; /* handshakes that began earlier do not count as tried */
+	/* A round visits the entries in order, and pauses while no handshake can begin. */
+	struct lb_timer round;
+	uint32_t at;
+	uint32_t ready, was_ready; /* backends in this round so far, and in the last one */
+	bool hurries;              /* this round has met a lease that ends before ROUND_MS */
+	bool again;                /* another round follows at once */
+	uint64_t budget_ns;        /* when the budget of handshakes will be whole again */
+	struct upkeep_handshake handshakes[HANDSHAKES_MAX];
+};
+
+/* --- handshakes ------------------------------------------------------------------------------- */
+
+static int upkeep_prepare(int fd, void *arg)
+{
+	const struct linger reset = {.l_onoff = 1, .l_linger = 0};
+	const int off = 0;
+
+	if (setsockopt(fd, IPPROTO_TCP, TCP_QUICKACK, &off, sizeof(off)) ||
+	    setsockopt(fd, SOL_SOCKET, SO_LINGER, &reset, sizeof(reset)))
+		return -errno;
+	return 0;
+}
+
+static void upkeep_close(struct upkeep_handshake *h)
+{
+	int fd = h->watch.fd;
+
+	lb_timer_stop(h->u->thread.loop, &h->timer);
+	lb_watch_remove(h->u->thread.loop, &h->watch);
+	lb_cleanup_close(&fd);
+}
+
+static void upkeep_on_event(struct lb_watch *w, uint32_t events);
+
+/* Begins the handshake from the next source. 0 or -errno; -ENOENT: all have had theirs. */
+static int upkeep_connect(struct upkeep_handshake *h)
+{
+	struct lb_sources *s = __atomic_load_n(&h->backend->sources, __ATOMIC_ACQUIRE);
+	LB_AUTO_CLOSE int fd = -ENXIO;
+	int err;
+
+	h->began_ns = lb_clock_ns();
+	while (fd == -ENXIO && s && h->source < MAX(s->count, 1))
+		fd = lb_source_connect(&s->all[h->source++], &h->backend->addr, upkeep_prepare,
+				       NULL);
+	if (fd < 0)
+		return fd == -ENXIO ? -ENOENT : fd;
+	h->u->budget_ns = MAX(h->u->budget_ns, h->began_ns) + HANDSHAKE_NS;
+	err = lb_watch_add(h->u->thread.loop, &h->watch, fd, EPOLLOUT, upkeep_on_event);
+	if (err)
+		return err;
+	(void)LB_TAKE_FD(fd);
+	lb_timer_start(h->u->thread.loop, &h->timer, HANDSHAKE_MS);
+	return 0;
+}
+
+/* Goes on with the next source after a handshake that has <passed>, or else frees the slot. */
+static void upkeep_go_on(struct upkeep_handshake *h, bool passed)
+{
+	struct lb_nat_upkeep *u = h->u;
+	int err = passed ? upkeep_connect(h) : -ECONNREFUSED;
+
+	if (!err)
+		return;
+	if (err != -ENOENT)
+		lb_nat_lease_revoke(u->nat, h->backend, h->began_ns);
+	lb_pool_put(&h->backend);
+	if (!u->round.armed)
+		lb_timer_start(u->thread.loop, &u->round, 0);
+}
+
+static void upkeep_on_event(struct lb_watch *w, uint32_t events)
+{
+	struct upkeep_handshake *h = lb_container_of(w, struct upkeep_handshake, watch);
+	bool passed = !(events & (EPOLLERR | EPOLLHUP)) &&
+		      lb_nat_lease_earn(h->u->nat, h->backend, -1, w->fd, h->began_ns);
+
+	upkeep_close(h);
+	upkeep_go_on(h, passed);
+}
+
+static void upkeep_on_timeout(struct lb_timer *t)
+{
+	struct upkeep_handshake *h = lb_container_of(t, struct upkeep_handshake, timer);
+
+	upkeep_close(h);
+	upkeep_go_on(h, false);
+}
+
+/* Returns a free slot for the entry <index>. NULL: there is none, or *under_way is set. */
+static struct upkeep_handshake *upkeep_find_slot(struct lb_nat_upkeep *u, uint32_t index,
+						 bool *under_way)
+{
+	struct upkeep_handshake *found = NULL;
+
+	for (struct upkeep_handshake *h = u->handshakes; h < u->handshakes + HANDSHAKES_MAX; h++) {
+		*under_way |= h->backend && h->index == index;
+		if (!h->backend)
+			found = h;
+	}
+	return *under_way ? NULL : found;
+}
+
+/* False: the round has to wait for the budget or for a slot. */
+static bool upkeep_shake_hands(struct lb_nat_upkeep *u, uint32_t index, uint64_t now_ns)
+{
+	bool under_way = false;
+	struct upkeep_handshake *h = upkeep_find_slot(u, index, &under_way);
+
+	if (!h) {
+		/* That handshake may be older than the change that has caused this round. */
+		u->hurries |= under_way;
+		return under_way;
+	}
+	if (u->budget_ns > now_ns + READY_MAX * HANDSHAKE_NS) {
+		lb_timer_start(u->thread.loop, &u->round, HANDSHAKES_MAX * HANDSHAKE_NS / 1000000);
+		return false;
+	}
+	h->backend = lb_nat_backends_get(u->backends, index);
+	h->index = index;
+	h->source = 0;
+	lb_nat_lease(u->nat, index)->tried_ns = now_ns;
+	if (h->backend)
+		upkeep_go_on(h, true);
+	return true;
+}
+
+/* --- rounds ----------------------------------------------------------------------------------- */
+
+/* Whether the entry <index>, which had its last client at <used_ns>, needs a handshake now. */
+static bool upkeep_is_due(struct lb_nat_upkeep *u, uint32_t index, uint64_t used_ns,
+			  uint64_t now_ns)
+{
+	const struct lb_nat_terms *terms = lb_nat_terms(u->nat);
+	const struct lb_nat_lease *lease = lb_nat_lease(u->nat, index);
+	const uint64_t granted_ns = __atomic_load_n(&lease->granted_ns, __ATOMIC_RELAXED);
+	/* The programs would give the daemon a client after three quarters. */
+	uint64_t age_ns = terms->lease_ns / 10 * 6;
+
+	if (terms->lease_ns < LEASE_MIN_NS)
+		return false;
+	if (granted_ns <= terms->void_ns)
+		return !__atomic_load_n(&u->helpers, __ATOMIC_RELAXED) &&
+		       lease->tried_ns <=
+			       MAX(terms->void_ns, __atomic_load_n(&u->retry_ns, __ATOMIC_RELAXED));
+	if (!used_ns || used_ns + IN_USE_NS < now_ns)
+		return false;
+	if (lb_nat_is_steady(terms, now_ns))
+		age_ns = MAX(age_ns, DISTRUST_NS);
+	else
+		u->hurries = true;
+	return granted_ns + age_ns < now_ns;
+}
+
+/* False: the round has to wait. */
+static bool upkeep_visit(struct lb_nat_upkeep *u, uint32_t index, uint64_t now_ns)
+{
+	const struct lb_nat_backend *b = lb_nat_backend(u->nat, index);
+	const struct lb_nat_lease *lease = lb_nat_lease(u->nat, index);
+	const uint64_t used_ns = lb_nat_backends_used_ns(u->backends, index);
+	const uint32_t all = lb_nat_backends_count(u->backends);
+
+	if ((all > READY_MAX && (!used_ns || used_ns + READY_NS < now_ns)) ||
+	    !lb_nat_backends_is_current(u->backends, index))
+		return true;
+	/* Only a client has the port or the address that these two kinds need. */
+	if (!b->port || lease->transparent || !b->source_count || lease->obstacle ||
+	    b->out & ~LB_NAT_STANDS_BY)
+		return true;
+	if (lb_nat_terms(u->nat)->tracked && !lease->local)
+		lb_nat_claims_keep(u->claims, index, CLAIM_AGE_NS,
+				   CLAIMS_MAX / MAX(all > READY_MAX ? u->was_ready : all, 1));
+	if (upkeep_is_due(u, index, used_ns, now_ns) && !upkeep_shake_hands(u, index, now_ns))
+		return false;
+	u->ready++;
+	return true;
+}
+
+static void upkeep_on_round(struct lb_timer *t)
+{
+	struct lb_nat_upkeep *u = lb_container_of(t, struct lb_nat_upkeep, round);
+	const uint64_t lease_ms = lb_nat_terms(u->nat)->lease_ns / 1000000;
+	const uint64_t now_ns = lb_clock_ns();
+
+	for (; u->at < lb_nat_backends_used(u->backends) && u->ready < READY_MAX &&
+	       !__atomic_load_n(&lb_nat_config(u->nat)->closed, __ATOMIC_RELAXED);
+	     u->at++)
+		if (!upkeep_visit(u, u->at, now_ns))
+			return;
+	if (u->again)
+		lb_timer_start(u->thread.loop, t, 0);
+	else
+		lb_timer_start(u->thread.loop, t,
+			       u->hurries ? MIN(lease_ms / 10, ROUND_MS) : ROUND_MS);
+	u->was_ready = u->ready;
+	u->at = u->ready = 0;
+	u->hurries = u->again = false;
+}
+
+static void upkeep_on_asked(void *arg)
+{
+	struct lb_nat_upkeep *u = arg;
+
+	__atomic_store_n(&u->asked, false, __ATOMIC_SEQ_CST);
+	u->again = u->at;
+	lb_timer_start(u->thread.loop, &u->round, 0);
+}
+
+void lb_nat_upkeep_look(struct lb_nat_upkeep *u)
+{
+	if (!__atomic_exchange_n(&u->asked, true, __ATOMIC_SEQ_CST) &&
+	    lb_loop_post(u->thread.loop, upkeep_on_asked, u))
+		__atomic_store_n(&u->asked, false, __ATOMIC_SEQ_CST);
+}
+
+void lb_nat_upkeep_retry(struct lb_nat_upkeep *u)
+{
+	__atomic_store_n(&u->retry_ns, lb_clock_ns(), __ATOMIC_RELAXED);
+	lb_nat_upkeep_look(u);
+}
+
+void lb_nat_upkeep_note_helpers(struct lb_nat_upkeep *u, bool possible)
+{
+	__atomic_store_n(&u->helpers, possible, __ATOMIC_RELAXED);
+}
+
+/* --- start and stop --------------------------------------------------------------------------- */
+
+int lb_nat_upkeep_new(struct lb_nat_upkeep **ret, struct lb_nat_backends *backends,
+		      struct lb_nat_claims *claims)
+{
+	LB_AUTO(lb_nat_upkeep_free) struct lb_nat_upkeep *u = calloc(1, sizeof(*u));
+	int err;
+
+	if (!u)
+		return -ENOMEM;
+	u->nat = claims->nat;
+	u->backends = backends;
+	u->claims = claims;
+	u->helpers = true;
+	lb_timer_init(&u->round, upkeep_on_round);
+	for (struct upkeep_handshake *h = u->handshakes; h < u->handshakes + HANDSHAKES_MAX; h++) {
+		h->u = u;
+		h->watch.fd = -1;
+		lb_timer_init(&h->timer, upkeep_on_timeout);
+	}
+	err = lb_loop_new(&u->thread.loop) ?: lb_thread_start(&u->thread, u->thread.loop, "upkeep");
+	if (!err)
+		*ret = LB_TAKE_PTR(u);
+	return err;
+}
+
+void lb_nat_upkeep_free(struct lb_nat_upkeep **pu)
+{
+	struct lb_nat_upkeep *u = LB_TAKE_PTR(*pu);
+
+	if (!u)
+		return;
+	lb_thread_stop(&u->thread);
+	for (size_t i = 0; u->thread.loop && i < HANDSHAKES_MAX; i++) {
+		upkeep_close(&u->handshakes[i]);
+		lb_pool_put(&u->handshakes[i].backend);
+	}
+	if (u->thread.loop)
+		lb_timer_stop(u->thread.loop, &u->round);
+	lb_loop_free(u->thread.loop);
+	free(u);
+}
