@@ -27,7 +27,6 @@ struct lb_worker {
 	struct lb_nat_shard *nat; /* NULL: it has no flow table, or the path is off */
 	size_t rules_count;       /* atomic; later elements of opts.rules are not in service */
 	struct lb_watch ring;
-	struct lb_timer stalled;
 	struct lb_thread thread;
 	/* atomic: when lb_worker_silent_ms() sent a message; 0: it is answered */
 	uint64_t asked_ms;
@@ -46,20 +45,20 @@ static void worker_on_ring(struct lb_watch *watch, uint32_t events)
 }
 
 /* Lets the worker use the tables of sockmap, and watch its ring buffer for their events. */
-static int worker_open_kernel(struct lb_worker *w)
+static int worker_open_sockmap(struct lb_worker *w, const struct lb_worker_paths *paths)
 {
 	struct lb_carrier_env *env = &w->env.carrier;
 	int err;
 
-	env->sockmap_why = w->opts.sockmap_why;
-	if (!w->opts.sockmap)
+	env->sockmap_why = paths->sockmap_why;
+	if (!paths->sockmap)
 		return 0;
-	env->slots = w->opts.slots;
-	err = lb_watch_add(env->loop, &w->ring, lb_ring_fd(w->opts.sockmap, w->opts.index), EPOLLIN,
+	env->slots = paths->slots;
+	err = lb_watch_add(env->loop, &w->ring, lb_ring_fd(paths->sockmap, w->opts.index), EPOLLIN,
 			   worker_on_ring);
 	if (err)
 		return err;
-	env->sockmap = w->opts.sockmap;
+	env->sockmap = paths->sockmap;
 	return 0;
 }
 
@@ -76,31 +75,54 @@ static int worker_take(struct lb_account *a, uint32_t entry, enum lb_return_caus
 	return lb_returned_take(lb_container_of(a, struct lb_flow_env, account), entry, cause);
 }
 
+static struct lb_shard worker_shard(const struct lb_worker *w)
+{
+	return (struct lb_shard){w->opts.index, lb_shards_for(w->opts.count)};
+}
+
 /* Opens the flow table for the worker's shard of the flows without a session, if it has one. */
-static int worker_open_flow_table(struct lb_worker *w)
+static int worker_open_flow_table(struct lb_worker *w, const struct lb_worker_paths *paths)
 {
 	struct lb_flow_table_opts opts = {
 		.account = &w->env.account,
-		.grafts = w->opts.grafts,
-		.shard = {w->opts.index, lb_shards_for(w->opts.count)},
+		.grafts = paths->grafts,
+		.shard = worker_shard(w),
 		.rules = w->opts.rules,
 		.rules_count = w->opts.rules_max,
 		.ports = w->opts.ports,
 		.take = worker_take,
-		.shared = w->opts.grafts_shared,
+		.shared = paths->grafts_shared,
 	};
 	int err;
 
-	w->env.carrier.grafts = w->opts.grafts;
-	w->env.carrier.graft_why = w->opts.graft_why;
-	if (!w->opts.grafts || opts.shard.index >= opts.shard.count)
+	w->env.carrier.grafts = paths->grafts;
+	w->env.carrier.graft_why = paths->graft_why;
+	if (!paths->grafts || opts.shard.index >= opts.shard.count)
 		return 0;
-	w->nat = lb_nat_flows_shard(w->opts.nat_flows, opts.shard, opts.account, worker_admit);
+	w->nat = lb_nat_flows_shard(paths->nat_flows, opts.shard, opts.account, worker_admit);
 	opts.source = lb_nat_shard_source(w->nat);
 	err = lb_flow_table_new(&w->env.flow_table, &opts);
 	if (!err && w->nat)
 		lb_nat_shard_start(w->nat, w->env.flow_table);
+	if (!err)
+		lb_flow_stores_add(&w->env.limits->stores, lb_flow_table_store(w->env.flow_table),
+				   w->opts.index);
 	return err;
+}
+
+int lb_worker_open_paths(struct lb_worker *w, const struct lb_worker_paths *paths)
+{
+	return worker_open_sockmap(w, paths) ?: worker_open_flow_table(w, paths);
+}
+
+void lb_worker_open_nat(struct lb_worker *w, struct lb_nat_flows *flows)
+{
+	if (!w->env.flow_table)
+		return;
+	w->nat = lb_nat_flows_shard(flows, worker_shard(w), &w->env.account, worker_admit);
+	lb_flow_table_set_source(w->env.flow_table, lb_nat_shard_source(w->nat));
+	lb_nat_shard_start(w->nat, w->env.flow_table);
+	lb_nat_shard_serve(w->nat);
 }
 
 static void worker_stop_nat(struct lb_worker *w)
@@ -194,16 +216,10 @@ int lb_worker_new(struct lb_worker **ret, const struct lb_worker_opts *opts)
 	env->account.loop = env->carrier.loop;
 	if (err)
 		return err;
-	err = worker_open_kernel(w);
-	if (!err)
-		err = worker_open_flow_table(w);
-	if (err)
-		return err;
+	lb_stalled_init(env);
+	env->carrier.sockmap_why = env->carrier.graft_why = LB_WHY_CHANGING;
 	env->store = (struct lb_flow_store){.ops = &lb_session_store_ops, .account = &env->account};
 	lb_flow_stores_add(&env->limits->stores, &env->store, opts->index);
-	if (env->flow_table)
-		lb_flow_stores_add(&env->limits->stores, lb_flow_table_store(env->flow_table),
-				   opts->index);
 	*ret = LB_TAKE_PTR(w);
 	return 0;
 }
@@ -270,23 +286,6 @@ static size_t worker_count_rules(const struct lb_worker *w)
 	return __atomic_load_n(&w->rules_count, __ATOMIC_ACQUIRE);
 }
 
-static bool worker_wants_stalled_look(const struct lb_worker *w)
-{
-	for (size_t i = 0; i < worker_count_rules(w); i++)
-		if (__atomic_load_n(&w->opts.rules[i].failed, __ATOMIC_RELAXED))
-			return true;
-	return false;
-}
-
-static void worker_on_stalled_look(struct lb_timer *t)
-{
-	struct lb_worker *w = lb_container_of(t, struct lb_worker, stalled);
-
-	if (worker_wants_stalled_look(w))
-		lb_stalled_check(&w->env);
-	lb_timer_start(w->env.carrier.loop, t, LB_STALLED_LOOK_MS);
-}
-
 /*
  * Bars the thread from opening files (Landlock). The descriptors that the worker needs are open,
  * and all later ones are sockets and pipes.
@@ -304,12 +303,7 @@ static void worker_leave_files(const struct lb_worker *w)
 
 static void worker_enter(struct lb_thread *t)
 {
-	struct lb_worker *w = lb_container_of(t, struct lb_worker, thread);
-
-	worker_leave_files(w);
-	lb_timer_init(&w->stalled, worker_on_stalled_look);
-	lb_walk_begin(&w->env, &w->env.stalled);
-	lb_timer_start(w->env.carrier.loop, &w->stalled, LB_STALLED_LOOK_MS);
+	worker_leave_files(lb_container_of(t, struct lb_worker, thread));
 }
 
 int lb_worker_start(struct lb_worker *w)
@@ -410,6 +404,18 @@ void lb_workers_do(struct lb_worker *const *workers, uint32_t count,
 		lb_loop_call_wait(&calls[i].call);
 }
 
+void lb_workers_pause(struct lb_worker *const *workers, uint32_t count)
+{
+	for (uint32_t i = 0; i < count; i++)
+		lb_thread_pause(&workers[i]->thread);
+}
+
+void lb_workers_resume(struct lb_worker *const *workers, uint32_t count)
+{
+	for (uint32_t i = 0; i < count; i++)
+		lb_thread_resume(&workers[i]->thread);
+}
+
 /* --- the end ---------------------------------------------------------------------------------- */
 
 static void worker_cut_sessions(struct lb_worker *w, uint32_t index, void *arg)
@@ -470,6 +476,7 @@ void lb_worker_free(struct lb_worker **pw)
 	if (w->env.carrier.loop) {
 		lb_listeners_stop(&w->listeners, false);
 		lb_udp_free(&w->env.udp);
+		lb_timer_stop(w->env.carrier.loop, &w->env.stalled_look);
 		lb_way_back_probes_fini(&w->env);
 		lb_nat_shard_stop(w->nat);
 		lb_flow_table_free(&w->env.flow_table);

@@ -13,18 +13,11 @@ struct lb_sockmap_slots;
 struct lb_worker;
 
 struct lb_worker_opts {
-	uint32_t index, count;             /* of this worker, and of all */
-	struct lb_rule *rules;             /* borrowed, as are all pointers here */
-	size_t rules_count;                /* rules in use at the start */
-	uint32_t rules_max;                /* size of <rules> */
-	struct lb_sockmap_tables *sockmap; /* NULL: sockmap is not in service, see <sockmap_why> */
-	struct lb_sockmap_slots *slots;    /* slots of the sockmap tables; all workers share them */
-	enum lb_why sockmap_why;
-	struct lb_grafts *grafts; /* NULL: graft is not in service, see <graft_why> */
-	bool grafts_shared;       /* the previous daemon still runs, and owns some grafted flows */
-	enum lb_why graft_why;
-	struct lb_nat_flows *nat_flows; /* NULL: the path `nat` is not in service */
-	struct lb_port_pool *ports;     /* local ports for connections to backends */
+	uint32_t index, count;      /* of this worker, and of all */
+	struct lb_rule *rules;      /* borrowed, as are all pointers here */
+	size_t rules_count;         /* rules in use at the start */
+	uint32_t rules_max;         /* size of <rules> */
+	struct lb_port_pool *ports; /* local ports for connections to backends */
 	struct lb_flow_limits *limits;
 	enum lb_log_format log_format; /* format of the access log */
 	/*
@@ -35,8 +28,26 @@ struct lb_worker_opts {
 	void *log_arg;
 };
 
-/* To be called in the order of the indexes. 0 or -errno. Free with lb_worker_free(). */
+/* The kernel's paths. All pointers are borrowed. */
+struct lb_worker_paths {
+	struct lb_sockmap_tables *sockmap; /* NULL: sockmap is not in service, see <sockmap_why> */
+	struct lb_sockmap_slots *slots;    /* slots of the sockmap tables; all workers share them */
+	enum lb_why sockmap_why;
+	struct lb_grafts *grafts; /* NULL: graft is not in service, see <graft_why> */
+	bool grafts_shared;       /* the previous daemon still runs, and owns some grafted flows */
+	enum lb_why graft_why;
+	struct lb_nat_flows *nat_flows; /* NULL: the path `nat` is not in service */
+};
+
+/* Makes a worker that only relays. 0 or -errno. Free with lb_worker_free(). */
 int lb_worker_new(struct lb_worker **ret, const struct lb_worker_opts *opts);
+/*
+ * Lets new flows take the kernel's paths, and adopts those of an earlier daemon. Call it once for
+ * each worker, in the order of the indexes, while none runs or all pause. 0 or -errno.
+ */
+int lb_worker_open_paths(struct lb_worker *w, const struct lb_worker_paths *paths);
+/* Adds the path `nat`, if that was missing there. The same conditions apply. */
+void lb_worker_open_nat(struct lb_worker *w, struct lb_nat_flows *flows);
 /*
  * Makes the worker accept clients at the listener *pl. The worker owns the listener then, and *pl
  * becomes NULL. Call this in the worker's thread, or before that runs. Returns 0 or -errno.
@@ -78,8 +89,8 @@ void lb_worker_hand_over_listeners(struct lb_worker *w,
 int lb_worker_start(struct lb_worker *w);
 
 /*
- * Returns how many grafted flows the worker took over from an earlier daemon. Call this before
- * lb_worker_start().
+ * Returns how many grafted flows the worker took over from an earlier daemon. Call this right
+ * after lb_worker_open_paths().
  */
 uint32_t lb_worker_adopted(const struct lb_worker *w);
 
@@ -113,6 +124,9 @@ int lb_worker_collect(struct lb_worker *w, struct lb_counters *sums);
  */
 void lb_workers_do(struct lb_worker *const *workers, uint32_t count,
 		   void (*fn)(struct lb_worker *w, uint32_t index, void *arg), void *arg);
+/* See lb_thread_pause(). */
+void lb_workers_pause(struct lb_worker *const *workers, uint32_t count);
+void lb_workers_resume(struct lb_worker *const *workers, uint32_t count);
 /* Returns when each worker has handled all earlier messages. */
 void lb_workers_sync(struct lb_worker *const *workers, uint32_t count);
 /*

@@ -7,10 +7,13 @@
 #include "daemon/start.h"
 
 #include <errno.h>
+#include <malloc.h>
+#include <pthread.h>
 #include <sched.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/auxv.h>
+#include <sys/param.h>
 #include <unistd.h>
 
 #include <lb/limits.h>
@@ -28,12 +31,14 @@
 #include "base/plural.h"
 #include "base/signals.h"
 #include "cluster/copies/copies.h"
+#include "daemon/early.h"
 #include "daemon/share.h"
 #include "daemon/stop.h"
 #include "daemon/upgrade/names.h"
 #include "daemon/upgrade/state.h"
 #include "daemon/upgrade/takeover.h"
 #include "flow/account/access_log.h"
+#include "host/cgroup.h"
 #include "kernel/caps.h"
 #include "kernel/xdp/hook.h"
 #include "service/access_log.h"
@@ -41,6 +46,7 @@
 #include "service/changes.h"
 #include "service/cluster.h"
 #include "service/edit_queue.h"
+#include "service/graft_ports.h"
 #include "service/instance.h"
 #include "service/internal.h"
 #include "service/listeners.h"
@@ -69,6 +75,7 @@ struct start {
 	bool came_second; /* another daemon shared its listeners before this one */
 	bool has_names;   /* the daemon to take over from has handed over its answers of DNS */
 	bool workers_run;
+	int early_err; /* the result of start_run_threads_unprivileged() */
 };
 
 /* --- rules ------------------------------------------------------------------------------------ */
@@ -142,22 +149,23 @@ static int start_open_parts(struct start *start)
 
 /* --- workers ---------------------------------------------------------------------------------- */
 
+/* Workers beyond a CPU quota would use it up early in each period, and then all would wait. */
 static uint32_t start_count_cores(void)
 {
+	const uint32_t allowed = lb_cgroup_cores();
 	cpu_set_t set;
 
-	return sched_getaffinity(0, sizeof(set), &set) ? 1 : (uint32_t)CPU_COUNT(&set);
+	return sched_getaffinity(0, sizeof(set), &set) ? 1
+						       : MIN((uint32_t)CPU_COUNT(&set), allowed);
 }
 
 static int start_build_workers(struct start *start)
 {
 	struct lb_service *s = start->s;
-	uint32_t adopted = 0;
 
 	s->workers = calloc(s->workers_count, sizeof(struct lb_worker *));
 	s->envs = calloc(s->workers_count, sizeof(struct lb_flow_env *));
-	if (!s->workers || !s->envs ||
-	    (s->sockmap && lb_sockmap_slots_new(&s->slots, lb_sockmap_tables_pairs(s->sockmap))))
+	if (!s->workers || !s->envs)
 		return -ENOMEM;
 	for (uint32_t i = 0; i < s->workers_count; i++) {
 		const struct lb_worker_opts opts = {
@@ -166,13 +174,6 @@ static int start_build_workers(struct start *start)
 			.rules = s->rules,
 			.rules_count = s->rules_count,
 			.rules_max = LB_RULES_MAX,
-			.sockmap = s->sockmap,
-			.slots = s->slots,
-			.sockmap_why = s->sockmap_report.why,
-			.grafts = s->grafts,
-			.grafts_shared = start->takeover,
-			.graft_why = s->graft_report.why,
-			.nat_flows = s->nat.flows,
 			.ports = s->ports,
 			.limits = &s->limits,
 			.log_format = s->config->access_log.format,
@@ -186,10 +187,37 @@ static int start_build_workers(struct start *start)
 			return err;
 		}
 		s->envs[i] = lb_worker_env(s->workers[i]);
-		adopted += lb_worker_adopted(s->workers[i]);
 	}
 	s->limits.envs = s->envs;
 	s->limits.envs_count = s->workers_count;
+	return 0;
+}
+
+static int start_open_paths(struct start *start)
+{
+	struct lb_service *s = start->s;
+	struct lb_worker_paths paths = {
+		.sockmap = s->sockmap,
+		.sockmap_why = s->sockmap_report.why,
+		.grafts = s->grafts,
+		.grafts_shared = start->takeover,
+		.graft_why = s->graft_report.why,
+		.nat_flows = s->nat.flows,
+	};
+	uint32_t adopted = 0;
+
+	if (s->sockmap && lb_sockmap_slots_new(&s->slots, lb_sockmap_tables_pairs(s->sockmap)))
+		return -ENOMEM;
+	paths.slots = s->slots;
+	for (uint32_t i = 0; i < s->workers_count; i++) {
+		int err = lb_worker_open_paths(s->workers[i], &paths);
+
+		if (err) {
+			lb_err("worker %u: %s", i, strerror(-err));
+			return err;
+		}
+		adopted += lb_worker_adopted(s->workers[i]);
+	}
 	if (adopted)
 		lb_info("adopted %s of an earlier run", LB_COUNTED(adopted, "flow"));
 	return 0;
@@ -386,9 +414,9 @@ static int start_listen(struct start *start, struct lb_listen_fds *handed)
 	return err ?: lb_health_ports_open(start->s, start->s->config, handed);
 }
 
-static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
+/* Builds all that clients need on `relay`. */
+static int start_prepare(struct start *start)
 {
-	struct lb_takeover *takeover = start->takeover;
 	struct lb_service *s = start->s;
 	int err = lb_sources_check(s->config);
 
@@ -404,53 +432,115 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 		return err;
 	lb_changes_mark(s);
 	lb_service_set_limits(s);
-	/* What follows touches grafts, pins and links, which only one daemon may hold. */
-	if (takeover)
-		err = lb_takeover_freeze(takeover);
-	if (!err)
-		err = start_open_parts(start);
-	if (err)
-		return err;
 	lb_tls_open_ktls(&s->limits, s->config);
-	err = lb_bandwidth_limit_open(
-		&s->buckets, s->rules, s->rules_count, s->sockmap,
-		lb_bandwidth_limit_count(s->rules, s->rules_count, s->limits.fds.max));
-	if (err) {
-		lb_err("bandwidth_limit: %s", strerror(-err));
-		return err;
-	}
-	err = lb_service_open_log(s) ?: start_build_workers(start);
-	err = err ?: LB_PARTS_TRY(s, workers_ready) ?: start_listen(start, listen_fds);
-	/* During a takeover the workers begin to accept in start_commit(). */
-	if (!err && !takeover)
-		err = lb_listen_accept(&start->listeners, false);
-	if (!err)
-		err = LB_PARTS_TRY(s, cluster_ready);
+	return LB_PARTS_TRY(s, begin) ?: lb_service_open_log(s) ?: start_build_workers(start);
+}
+
+static int start_drop_privileges(void)
+{
+	int err = lb_caps_drop();
+
 	if (err)
-		return err;
-	start_tidy_hook(s);
-	err = lb_caps_drop();
-	if (err) {
 		lb_err("cannot drop privileges: %s", strerror(-err));
-		return err;
-	}
-	/*
-	 * Threads inherit the privileges of the main thread, so all of them start after the drop.
-	 */
-	err = lb_access_log_start(s->access_log);
+	return err;
+}
+
+/* Starts the threads that clients need. They inherit the privileges of the caller. */
+static int start_run_threads(struct start *start)
+{
+	struct lb_service *s = start->s;
+	int err = lb_access_log_start(s->access_log);
+
 	if (err) {
 		lb_err("access_log: cannot start its thread: %s", strerror(-err));
 		return err;
 	}
+	return start_run_workers(start)
+		       ?: lb_backends_start(s->backends, s->same_host,
+					    lb_cluster_peer_health(s->cluster), &s->limits.stores);
+}
+
+static void *start_run_threads_unprivileged(void *arg)
+{
+	struct start *start = arg;
+
+	start->early_err = start_drop_privileges() ?: start_run_threads(start);
+	return NULL;
+}
+
+/* The main thread still needs its privileges for the programs, so another one starts the rest. */
+static int start_serve_early(struct start *start, struct lb_listen_fds *listen_fds)
+{
+	int err = start_listen(start, listen_fds) ?: lb_early_accept(&start->listeners);
+	pthread_t starter;
+
+	if (err)
+		return err;
+	lb_graft_ports_share(start->s->ports);
+	err = -pthread_create(&starter, NULL, start_run_threads_unprivileged, start);
+	if (err) {
+		lb_err("cannot start a thread: %s", strerror(-err));
+		return err;
+	}
+	(void)pthread_join(starter, NULL);
+	return start->early_err;
+}
+
+/* Gives the workers what the parts have opened. They do not run, or pause. */
+static int start_equip_workers(struct start *start, struct lb_listen_fds *listen_fds)
+{
+	struct lb_service *s = start->s;
+	int err = lb_bandwidth_limit_open(
+		&s->buckets, s->rules, s->rules_count, s->sockmap,
+		lb_bandwidth_limit_count(s->rules, s->rules_count, s->limits.fds.max));
+
+	if (err) {
+		lb_err("bandwidth_limit: %s", strerror(-err));
+		return err;
+	}
+	err = start_open_paths(start) ?: LB_PARTS_TRY(s, workers_ready);
+	if (!err && !start->workers_run)
+		err = start_listen(start, listen_fds);
+	/* During a takeover the workers begin to accept in start_commit(). */
+	return err || start->takeover ? err : lb_listen_accept(&start->listeners, false);
+}
+
+static int start_open_kernel(struct start *start, struct lb_listen_fds *listen_fds)
+{
+	struct lb_service *s = start->s;
+	/* What follows touches grafts, pins and links, which only one daemon may hold. */
+	int err = start->takeover ? lb_takeover_freeze(start->takeover) : 0;
+
+	err = err ?: start_open_parts(start);
+	if (err)
+		return err;
+	lb_workers_pause(s->workers, s->workers_count);
+	err = start_equip_workers(start, listen_fds);
+	lb_workers_resume(s->workers, s->workers_count);
+	err = err ?: LB_PARTS_TRY(s, cluster_ready);
+	if (!err)
+		start_tidy_hook(s);
+	return err;
+}
+
+static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
+{
+	struct lb_takeover *takeover = start->takeover;
+	struct lb_service *s = start->s;
+	int err = start_prepare(start);
+
+	if (!err && lb_early_is_possible(s))
+		err = start_serve_early(start, listen_fds);
+	/* Threads inherit the privileges of the main thread, so its own start after the drop. */
+	err = err ?: start_open_kernel(start, listen_fds) ?: start_drop_privileges();
+	if (err)
+		return err;
 	err = lb_parts_start(s);
 	if (err)
 		return err;
 	/* The BPF objects and event loops are open by now, and flows get what is left. */
 	lb_service_set_limits(s);
-	err = start_run_workers(start);
-	if (!err)
-		err = lb_backends_start(s->backends, s->same_host,
-					lb_cluster_peer_health(s->cluster), &s->limits.stores);
+	err = start->workers_run ? 0 : start_run_threads(start);
 	if (!err)
 		err = start_open_admin(start);
 	/* Our copies would go on taking clients after the other daemon has emptied the backlogs. */
@@ -532,6 +622,8 @@ int lb_start(struct lb_service **ret, const struct lb_config *config, struct lb_
 	lb_service_step(s, LB_ON_UP);
 	lb_copies_serve(s->copies);
 	LB_PARTS_CALL(s, opening, settle);
+	/* Loading the programs and the configuration has left megabytes of free heap. */
+	(void)malloc_trim(0);
 	*ret = LB_TAKE_PTR(s);
 	return 0;
 }

@@ -16,7 +16,7 @@ static struct lb_access_log_opts log_opts_of(const struct lb_service *s,
 	return (struct lb_access_log_opts){
 		.path = config->access_log.path,
 		.facility = config->access_log.facility,
-		.bursts = s->grafts ? lb_shards_for(s->workers_count) : 0,
+		.bursts = lb_service_may_graft(s) ? lb_shards_for(s->workers_count) : 0,
 		.workers = s->workers_count,
 	};
 }

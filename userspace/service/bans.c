@@ -377,16 +377,21 @@ static int bans_report(int err)
 	return err;
 }
 
-static int bans_part_open(struct lb_service *s, struct lb_opening *o)
+static int bans_part_begin(struct lb_service *s)
 {
 	int err = bans_provide(s);
 
 	for (size_t i = 0; i < s->rules_count && !err; i++)
 		lb_bans_cover_rule(s, &s->rules[i], s->rules[i].config->name);
-	if (!err && s->graft_table)
-		err = lb_bans_copy_to(s, LB_BANS_OF_FORWARDING,
-				      lb_graft_table_object(s->graft_table));
 	return bans_report(err);
+}
+
+static int bans_part_open(struct lb_service *s, struct lb_opening *o)
+{
+	if (!s->graft_table)
+		return 0;
+	return bans_report(
+		lb_bans_copy_to(s, LB_BANS_OF_FORWARDING, lb_graft_table_object(s->graft_table)));
 }
 
 static int bans_part_start(struct lb_service *s)
@@ -650,6 +655,7 @@ static int bans_part_restore(struct lb_service *s, const struct lb_parcel *p)
 }
 
 const struct lb_part lb_part_bans = {
+	.begin = bans_part_begin,
 	.open = bans_part_open,
 	.start = bans_part_start,
 	.serve = bans_part_serve,

@@ -27,12 +27,11 @@ static void graft_ports_log_given(const struct lb_port_range *range,
 }
 
 void lb_graft_ports_reserve(struct lb_port_pool *port_pool, const char *instance,
-			    const struct lb_graft_config *config, struct lb_port_set *given)
+			    const struct lb_graft_config *config)
 {
 	struct lb_port_range range;
 
 	lb_port_range_reserve(&range, instance, config->port_min, config->port_max);
-	*given = range.given;
 	if (*range.rival)
 		lb_warn("graft: instance %s has ports from %u to %u too: give each its own "
 			"graft.port_min and port_max, or flows to a backend of both may hang",

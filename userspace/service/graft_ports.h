@@ -10,11 +10,11 @@ struct lb_port_pool;
 
 /*
  * Makes the kernel reserve the range of <config>. Ports that the kernel still gives to other
- * connections are barred in <port_pool> and put into *given, and the log says what to do. Call
- * this before any worker runs.
+ * connections are barred in <port_pool>, and the log says what to do. Call this before any flow
+ * can be grafted.
  */
 void lb_graft_ports_reserve(struct lb_port_pool *port_pool, const char *instance,
-			    const struct lb_graft_config *config, struct lb_port_set *given);
+			    const struct lb_graft_config *config);
 
 /*
  * Tells <port_pool> which ports the kernel gives to connections of all kinds. Connections that are

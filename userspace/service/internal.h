@@ -184,6 +184,12 @@ static inline bool lb_service_is_former(const struct lb_service *s)
 	return lb_service_state(s).role == LB_ROLE_FORMER;
 }
 
+/* Whether graft is in service, or is yet to open. */
+static inline bool lb_service_may_graft(const struct lb_service *s)
+{
+	return s->grafts || !s->graft_report.why;
+}
+
 /* Sets limits.fds from the configuration, and from the descriptors that are open now. */
 void lb_service_set_limits(struct lb_service *s);
 

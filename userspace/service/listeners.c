@@ -326,7 +326,7 @@ static void listen_start(struct lb_worker *w, uint32_t index, void *arg)
 		struct lb_pending_listener *l = &p->all[i];
 		int err;
 
-		if (l->worker != index)
+		if (l->worker != index || (!l->udp && !l->listener))
 			continue;
 		err = l->udp ? lb_udp_listen(lb_worker_env(w)->udp, &l->udp)
 			     : lb_worker_listen(w, &l->listener);

@@ -98,7 +98,7 @@ int lb_rule_segment(const struct lb_service *s, const struct lb_rule *rule)
 {
 	const struct lb_rule_config *config = rule->config;
 
-	if (!s->grafts || lb_config_is_udp(config) ||
+	if (!lb_service_may_graft(s) || lb_config_is_udp(config) ||
 	    lb_rule_paths(config).asked < LB_CARRIER_GRAFT)
 		return 0;
 	/* A route may pass on the TLS that its rule would terminate. */

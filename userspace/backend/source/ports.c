@@ -48,8 +48,8 @@ struct group {
 struct lb_port_pool {
 	pthread_mutex_t lock;
 	struct lb_list groups[LISTS];
-	struct lb_port_set barred;
-	uint32_t barred_count;
+	struct lb_port_set barred; /* atomic words */
+	uint32_t barred_count;     /* atomic */
 	struct lb_port_set shared; /* atomic words */
 };
 
@@ -131,8 +131,15 @@ uint32_t lb_port_pool_count(struct lb_port_pool *port_pool)
 
 void lb_port_pool_bar(struct lb_port_pool *port_pool, const struct lb_port_set *ports)
 {
-	port_pool->barred = *ports;
-	port_pool->barred_count = lb_port_set_count(ports);
+	for (size_t i = 0; i < LB_ARRAY_SIZE(ports->words); i++)
+		__atomic_fetch_or(&port_pool->barred.words[i], ports->words[i], __ATOMIC_RELAXED);
+	__atomic_store_n(&port_pool->barred_count, lb_port_set_count(&port_pool->barred),
+			 __ATOMIC_RELAXED);
+}
+
+const struct lb_port_set *lb_port_pool_barred(const struct lb_port_pool *port_pool)
+{
+	return &port_pool->barred;
 }
 
 void lb_port_pool_share(struct lb_port_pool *port_pool, const struct lb_port_set *ports)
@@ -318,13 +325,17 @@ static bool ports_is_taken(const struct lb_ports *p, uint32_t i)
 /* Whether a graft uses the port with index <i>, or the kernel may give it to another connection. */
 static bool ports_is_out_of_reach(const struct lb_ports *p, uint32_t i)
 {
-	return ports_is_taken(p, i) || lb_port_set_has(&p->group->port_pool->barred, p->min + i);
+	const uint32_t port = p->min + i;
+	const uint64_t *word = &p->group->port_pool->barred.words[port / WORD_BITS];
+
+	return __atomic_load_n(word, __ATOMIC_RELAXED) >> port % WORD_BITS & 1 ||
+	       ports_is_taken(p, i);
 }
 
 uint16_t lb_ports_next(struct lb_ports *p)
 {
 	/* Do not search for each connection when all ports are excluded or taken. */
-	if (p->group->port_pool->barred_count >= p->count ||
+	if (__atomic_load_n(&p->group->port_pool->barred_count, __ATOMIC_RELAXED) >= p->count ||
 	    __atomic_load_n(&p->taken_count, __ATOMIC_RELAXED) >= (int32_t)p->count)
 		return 0;
 	for (uint32_t i = 0; i < p->count; i++) {

@@ -32,9 +32,10 @@ uint32_t lb_port_pool_count(struct lb_port_pool *port_pool);
 
 /*
  * Excludes ports that the kernel may give to other connections: lb_ports_next() never returns them,
- * and no graft may use them. To be called before any worker runs.
+ * and no graft may use them. One thread at a time adds to them, also while workers run.
  */
 void lb_port_pool_bar(struct lb_port_pool *port_pool, const struct lb_port_set *ports);
+const struct lb_port_set *lb_port_pool_barred(const struct lb_port_pool *port_pool);
 
 /*
  * Sets the ports that the kernel gives to connections of all kinds. Connections that are never

@@ -62,7 +62,7 @@ static void graft_part_open_table(struct lb_service *s, struct lb_opening *o)
 
 	if (lb_graft_table_open(&s->graft_table, &opts, report) || graft_part_attach(s))
 		return;
-	lb_graft_ports_reserve(s->ports, s->name, &o->graft, &o->unreserved);
+	lb_graft_ports_reserve(s->ports, s->name, &o->graft);
 	if (lb_graft_table_entries(s->graft_table) != opts.entries)
 		lb_warn("graft.max_flows: the tables of the previous daemon keep their size of %u "
 			"flows; stop the daemon and start it to apply %u",

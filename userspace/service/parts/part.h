@@ -3,8 +3,9 @@
  * The parts of a service: mechanisms with a life of their own. A new part fills in a struct
  * lb_part, and gets its turn in the two arrays of daemon/parts.c.
  *
- *   start     restore, open, workers_ready, cluster_ready, (capabilities are dropped), start,
- *             (workers run), unlisten, in a takeover restore and settle, then serve, settle
+ *   start     restore, begin, (workers may run: daemon/early.h), open, workers_ready,
+ *             cluster_ready, (capabilities are dropped), start, (workers run), unlisten, in a
+ *             takeover restore and settle, then serve, settle
  *   reload    prepare, unlisten, (the rules change), reloaded, settle; after a failure abort
  *   takeover  save, release, save, silence, hand_over, settle; on failure abort, reclaim, serve
  *   stop      settle until the drain, halt, (workers end), finish, (workers are freed), close
@@ -14,7 +15,6 @@
 
 #include <jansson.h>
 
-#include "base/port_set.h"
 #include "service/internal.h"
 
 /* What the parts need to know only while they open. */
@@ -24,7 +24,6 @@ struct lb_opening {
 	int udp_table_fd;                     /* the same, but borrowed */
 	struct lb_graft_config graft;         /* with the ports of both graft and nat */
 	uint16_t nat_port_min;                /* 0: no rule wants the path nat */
-	struct lb_port_set unreserved; /* ports of <graft> that the kernel may give to others */
 };
 
 /* The occasions on which state travels. A takeover has all but the first, in this order. */
@@ -52,8 +51,9 @@ struct lb_parcel {
  * calls them. A part pauses the thread `host` to change what its host_changed() uses.
  */
 struct lb_part {
+	int (*begin)(struct lb_service *s); /* what the first client needs; it loads no program */
 	int (*open)(struct lb_service *s, struct lb_opening *o);
-	int (*workers_ready)(struct lb_service *s); /* the workers exist */
+	int (*workers_ready)(struct lb_service *s); /* the workers exist, and do not run or pause */
 	int (*cluster_ready)(struct lb_service *s); /* the cluster opens first, if at all */
 	int (*start)(struct lb_service *s);
 	void (*serve)(struct lb_service *s); /* no other daemon serves */

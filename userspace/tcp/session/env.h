@@ -52,6 +52,7 @@ struct lb_flow_env {
 	struct lb_flow_store store;       /* of <sessions> */
 	struct lb_list walks;             /* struct lb_walk: all walks over <sessions> */
 	struct lb_walk stalled;           /* how far passive.c has looked */
+	struct lb_timer stalled_look;     /* passive.c's; it runs while there are sessions */
 	struct lb_flow_table *flow_table; /* NULL: the worker has no shard */
 	struct lb_udp *udp;               /* the last worker may have it; NULL in the others */
 	struct lb_wakeup_queue wakeups;   /* sessions whose wait for a backend is over */

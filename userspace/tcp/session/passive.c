@@ -15,6 +15,8 @@
 #define LOOK_MAX_MS 250u
 /* A flow of this age shows that its backend accepts connections. */
 #define LASTED_MS 1000u
+/* Time between two searches for stalled flows. */
+#define STALLED_LOOK_MS 250u
 /* One search for stalled flows must never make more system calls than for so many sessions. */
 #define SESSIONS_MAX 512
 /*
@@ -59,6 +61,28 @@ void lb_stalled_check(struct lb_flow_env *env)
 		lb_causes_flow_failed(s->backend, "data was not acknowledged");
 		lb_rule_failed(s->served_by, s->backend, LB_FAILURE_STALLED, 0);
 	}
+}
+
+static void stalled_on_look(struct lb_timer *t)
+{
+	struct lb_flow_env *env = lb_container_of(t, struct lb_flow_env, stalled_look);
+
+	lb_stalled_check(env);
+	if (!lb_list_empty(&env->sessions))
+		lb_stalled_watch(env);
+}
+
+void lb_stalled_init(struct lb_flow_env *env)
+{
+	lb_timer_init(&env->stalled_look, stalled_on_look);
+	lb_walk_begin(env, &env->stalled);
+}
+
+void lb_stalled_watch(struct lb_flow_env *env)
+{
+	/* An owner of sessions that has not called lb_stalled_init() wants no search. */
+	if (env->stalled_look.fn && !env->stalled_look.armed)
+		lb_timer_start(env->carrier.loop, &env->stalled_look, STALLED_LOOK_MS);
 }
 
 static uint64_t recovery_age_ms(const struct lb_session *s)

@@ -25,9 +25,9 @@
 struct lb_flow_env;
 struct lb_session;
 
-/* Time between two calls of lb_stalled_check(), ms. */
-#define LB_STALLED_LOOK_MS 250u
-
+void lb_stalled_init(struct lb_flow_env *env);
+/* Calls lb_stalled_check() regularly, until the worker has no session any more. */
+void lb_stalled_watch(struct lb_flow_env *env);
 /* Checks some of the worker's flows; the next call continues with the others. Worker's thread. */
 void lb_stalled_check(struct lb_flow_env *env);
 

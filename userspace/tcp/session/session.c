@@ -391,6 +391,7 @@ static struct lb_session *session_make(struct lb_flow_env *env, const struct lb_
 static void session_enlist(struct lb_session *s)
 {
 	lb_list_append(&s->env->sessions, &s->node);
+	lb_stalled_watch(s->env);
 	lb_account_open(&s->env->account, s->rule, 1);
 	lb_count(&lb_session_counters(s)->open_sessions, 1);
 	__atomic_fetch_add(&s->env->limits->fds.sessions, 1, __ATOMIC_RELAXED);

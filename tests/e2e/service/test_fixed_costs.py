@@ -1,0 +1,79 @@
+# SPDX-License-Identifier: MIT
+"""What the daemon costs without clients: its start, its timers and its threads."""
+import os
+import re
+import socket
+import time
+from pathlib import Path
+
+import pytest
+
+from lbtest.nat import LISTEN, TO, addr, ask, leased, names, nat_rule, serve
+from lbtest.net import CLIENT, LB_ADDR
+from lbtest.process import wait_until
+
+
+def threads(pid, prefix):
+    return [t for t in Path(f"/proc/{pid}/task").iterdir()
+            if (t / "comm").read_text().startswith(prefix)]
+
+
+def wakeups_in(pid, prefix, seconds):
+    def count():
+        return sum(int(re.search(r"^voluntary\S+\s+(\d+)", (t / "status").read_text(), re.M)[1])
+                   for t in threads(pid, prefix))
+    before = count()
+    time.sleep(seconds)
+    return count() - before
+
+
+def test_workers_sleep_without_flows_and_wake_up_for_the_next_one(net, leased, serve):
+    serve(0)
+    d = leased(nat_rule([addr()]))
+    for _ in range(2):
+        wait_until(lambda: not wakeups_in(d.pid, "worker", 1), 20, "the workers sleep")
+        skip = len(d.flows())
+        assert names(ask(net)) == ["0"]
+        assert wakeups_in(d.pid, "worker", 1)
+        assert d.wait_flows(1, skip=skip)[0]["carrier"] == "nat"
+    d.stop()
+
+
+def test_a_flow_that_begins_while_the_workers_sleep_meets_its_timeout(net, leased, serve):
+    serve(0)
+    d = leased(nat_rule([addr()], timeouts={"idle_ms": 1000}))
+    wait_until(lambda: not wakeups_in(d.pid, "worker", 1), 20, "the workers sleep")
+    with net.call(CLIENT, socket.create_connection, TO) as client:
+        flow, = d.wait_flows(1)
+        assert (flow["carrier"], flow["reason"], client.recv(1)) == ("nat", "idle", b"")
+    d.stop()
+
+
+def test_clients_are_served_while_the_programs_load(net, daemon, serve):
+    serve(0)
+    limited = nat_rule([addr()], "limited", LISTEN + 1, acceleration="auto", max_connections=9)
+    d = daemon({"rules": [nat_rule([addr()], acceleration="auto"), limited]})
+    d.spawn()
+    wait_until(lambda: names(ask(net)) == ["0"], 20, "a client is served", every=0.002)
+    held = {line for t in threads(d.pid, "worker")
+            for line in (t / "status").read_text().splitlines() if line.startswith("CapPrm")}
+    # A rule with a limit waits, because flows of an earlier daemon may count towards it.
+    assert names(ask(net, to=(LB_ADDR[4], LISTEN + 1))) == ["0"]
+    assert "graft is in service" in d.log
+    d.wait_ready()
+    assert [(f["carrier"], f["why"]) for f in d.wait_flows(1, rule="r")] == [("relay", "changing")]
+    assert held == {re.search(r"CapPrm.*", Path(f"/proc/{d.pid}/status").read_text())[0]}
+    d.kill()
+
+
+@pytest.mark.parametrize("quota,cores", [("50000", 1), ("150000", 2), ("max", None)])
+def test_the_workers_respect_a_cpu_quota(net, daemon, tmp_path, quota, cores):
+    own = re.search(r"^0::(.*)", Path("/proc/self/cgroup").read_text(), re.M)[1]
+    (tmp_path / "groups" / own.lstrip("/")).mkdir(parents=True)
+    (tmp_path / "groups/cpu.max").write_text(f"{quota} 100000\n")
+    wrap = ("unshare", "-m", "sh", "-c",
+            f'mount --bind {tmp_path}/groups /sys/fs/cgroup && exec "$@"', "sh")
+    d = daemon({"rules": [nat_rule([addr()], acceleration="relay")]}, wrap=wrap)
+    present = len(os.sched_getaffinity(0))
+    assert len(threads(d.start().pid, "worker")) == min(cores or present, present)
+    d.stop()

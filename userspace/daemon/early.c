@@ -1,0 +1,58 @@
+/* SPDX-License-Identifier: MIT */
+/* See early.h. In doubt a client waits in the backlog. */
+#include "daemon/early.h"
+
+#include <errno.h>
+
+#include "base/cleanup.h"
+#include "config/listen.h"
+#include "config/source.h"
+#include "rule/limits/bandwidth_limit.h"
+#include "service/parts/part.h"
+#include "worker.h"
+
+bool lb_early_is_possible(const struct lb_service *s)
+{
+	const struct lb_config *config = s->config;
+
+	if (lb_service_state(s).role != LB_ROLE_STARTING || s->shares || config->cluster.enabled)
+		return false;
+	/* Health checks begin early too, and these two concern them. */
+	for (size_t i = 0; i < lb_config_all_count(config); i++)
+		if (lb_config_all_at(config, i)->same_host_bypass)
+			return false;
+	return !lb_config_first_source_client(config) &&
+	       lb_parts_ask_for(config, LB_CARRIER_SOCKMAP);
+}
+
+/* Whether the flows of an earlier daemon decide if a client is served, or by which backend. */
+static bool early_needs_old_flows(const struct lb_rule_config *c)
+{
+	for (size_t i = 0; i < c->backends_count; i++)
+		if (c->backends[i].max_connections)
+			return true;
+	return lb_config_has_rule_limit(c) || c->client_connection_limit || c->sticky.enabled ||
+	       c->on_down == LB_ON_DOWN_RESET;
+}
+
+/* An early client stays on `relay`, so a rule that names another path waits for it. */
+static bool early_suits(const struct lb_rule_config *c)
+{
+	return (c->acceleration == LB_ACCELERATION_AUTO ||
+		c->acceleration == LB_ACCELERATION_RELAY) &&
+	       !lb_bandwidth_limit_is_set(&c->bandwidth_limit) && !early_needs_old_flows(c);
+}
+
+int lb_early_accept(struct lb_pending_listeners *p)
+{
+	const struct lb_service *s = p->s;
+	LB_AUTO_FREE bool *waits = calloc(s->rules_count + 1, sizeof(*waits));
+	int err = waits ? 0 : -ENOMEM;
+
+	for (size_t i = 0; i < s->rules_count && !err; i++)
+		waits[lb_rule_whole(&s->rules[i])->index] |= !early_suits(s->rules[i].config);
+	for (struct lb_pending_listener *l = p->all; l < p->all + p->count && !err; l++)
+		if (l->listener && !waits[l->at.rule->index])
+			err = lb_worker_listen(s->workers[l->worker], &l->listener);
+	return err;
+}

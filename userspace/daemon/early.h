@@ -1,0 +1,16 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Decides who is served while the BPF programs load, which takes half a second or more. The workers
+ * then relay these clients, and know nothing yet of the flows that an earlier daemon has left.
+ */
+#ifndef LB_DAEMON_EARLY_H
+#define LB_DAEMON_EARLY_H
+
+#include "service/listeners.h"
+
+/* Whether the workers of <s> may run before its parts are open, and that gains any time. */
+bool lb_early_is_possible(const struct lb_service *s);
+/* Gives the workers, which do not run yet, the listeners that need no part. 0 or -ENOMEM. */
+int lb_early_accept(struct lb_pending_listeners *p);
+
+#endif
