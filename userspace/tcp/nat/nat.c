@@ -42,9 +42,9 @@
 /* After a change of addresses or routes, others usually follow at once. */
 #define SETTLE_MS 50u
 /* Backends whose routes are looked up again in one check, when no change of routes is known. */
-#define RENEW_MAX 2048u
-/* The same for a reload, which may come several times a second. New backends do not count. */
-#define RENEW_AT_RELOAD 32u
+#define RENEW_MAX 128u
+/* Instead of such a number: only the rules have changed. Reloads may come several times a second. */
+#define RULES_ONLY 0u
 
 struct lb_nat_service {
 	struct lb_nat_env *env;
@@ -54,6 +54,7 @@ struct lb_nat_service {
 	bool begun; /* the tables have nothing of an earlier daemon, and our programs serve */
 	pthread_mutex_t lock;              /* protects the members up to <warned_ms> */
 	struct lb_own_listeners listeners; /* those in the kernel's table */
+	struct lb_own_listeners wanted;    /* the addresses from which they were found */
 	struct lb_own_listeners reserved;  /* the single addresses of all TCP rules */
 	struct lb_nat_route_tables routes; /* those in the kernel's table */
 	bool open;                         /* the main thread wants the path open */
@@ -90,8 +91,14 @@ static void nat_unlisten(void *arg, const struct lb_addr *addr)
 	lb_nat_unlisten(n->nat, addr);
 }
 
+static bool nat_are_same(const struct lb_own_listeners *a, const struct lb_own_listeners *b)
+{
+	return a->count == b->count && a->ranges == b->ranges &&
+	       (!a->count || !memcmp(a->all, b->all, a->count * sizeof(*a->all)));
+}
+
 /* The routes come first: no listener may be on the path whose IPsec policies they lack. */
-static int nat_follow_routes(struct lb_nat_service *n)
+static int nat_follow_routes(struct lb_nat_service *n, bool rules_only)
 {
 	const struct lb_own_listeners_ops ops = {nat_listen, nat_unlisten, n};
 	LB_AUTO(lb_own_listeners_free) struct lb_own_listeners rules = {};
@@ -100,6 +107,11 @@ static int nat_follow_routes(struct lb_nat_service *n)
 
 	lb_nat_rules_list(n->rules, &rules);
 	lb_own_listeners_join(&rules, &n->reserved);
+	rules.ranges = n->reserved.ranges;
+	if (rules_only && nat_are_same(&rules, &n->wanted) &&
+	    !lb_nat_routes_are_outdated(&n->routes))
+		return 0;
+	lb_own_listeners_free(&n->wanted);
 	err = lb_own_listeners_find(&rules, &found);
 	found.ranges = n->reserved.ranges;
 	if (!err)
@@ -113,6 +125,10 @@ static int nat_follow_routes(struct lb_nat_service *n)
 	lb_nat_limit_note(n->env, LB_NAT_LIMIT_ROUTES, n->routes.now.too_many);
 	if (err && err != -E2BIG)
 		lb_warn("nat: not every address of this host is served: %s", strerror(-err));
+	if (err)
+		return 0;
+	n->wanted = rules;
+	rules = (struct lb_own_listeners){};
 	return 0;
 }
 
@@ -130,9 +146,9 @@ static bool nat_loses_packets(struct lb_nat_service *n)
 }
 
 /* What keeps the whole host from the path, with *why set; NULL: nothing. */
-static const char *nat_find_obstacle(struct lb_nat_service *n, enum lb_why *why)
+static const char *nat_find_obstacle(struct lb_nat_service *n, bool rules_only, enum lb_why *why)
 {
-	int r = nat_follow_routes(n);
+	int r = nat_follow_routes(n, rules_only);
 
 	*why = LB_WHY_ROUTE;
 	if (r) {
@@ -212,7 +228,7 @@ static void nat_follow_host(struct lb_nat_service *n, uint32_t backends)
 	nat_follow_firewall(n);
 	if (n->rerouted || lb_nat_routes_lack_clamps(&n->routes))
 		backends = LB_NAT_RENEW_ALL;
-	n->obstacle = nat_find_obstacle(n, &why);
+	n->obstacle = nat_find_obstacle(n, backends == RULES_ONLY && !was_closed, &why);
 	__atomic_store_n(&n->env->why, why, __ATOMIC_RELAXED);
 	if (n->obstacle && !was_closed)
 		lb_warn("nat: new connections go through the daemon: %s", n->obstacle);
@@ -369,9 +385,8 @@ static void nat_reserve_addresses(struct lb_nat_service *n, const struct lb_conf
 	pthread_mutex_lock(&n->lock);
 	was = n->reserved;
 	n->reserved = is;
-	if (n->open && is.count &&
-	    (is.count != was.count || memcmp(is.all, was.all, is.count * sizeof(*is.all))))
-		nat_follow_host(n, RENEW_AT_RELOAD);
+	if (n->open && is.count && !nat_are_same(&is, &was))
+		nat_follow_host(n, RULES_ONLY);
 	pthread_mutex_unlock(&n->lock);
 }
 
@@ -397,7 +412,7 @@ void lb_nat_service_open_path(struct lb_nat_service *n, struct lb_nat_env *env)
 	nat_reserve_addresses(n, *env->config);
 	lb_nat_rules_follow(n->rules);
 	pthread_mutex_lock(&n->lock);
-	backends = n->open ? RENEW_AT_RELOAD : RENEW_MAX;
+	backends = n->open ? RULES_ONLY : RENEW_MAX;
 	n->open = true;
 	n->questions = (lb_nat_plain_ports_are_wanted(*env->config) ? LB_FIREWALL_PORTS : 0) |
 		       (nat_keeps_addresses(*env->config) ? LB_FIREWALL_SOURCES : 0);
@@ -480,6 +495,7 @@ void lb_nat_service_free(struct lb_nat_service **pn)
 	lb_nat_clients_forget(n->env);
 	lb_own_listeners_free(&n->listeners);
 	lb_own_listeners_free(&n->reserved);
+	lb_own_listeners_free(&n->wanted);
 	lb_nat_routes_fini(&n->routes);
 	pthread_mutex_destroy(&n->lock);
 	lb_nat_rules_free(&n->rules);
