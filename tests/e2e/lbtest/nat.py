@@ -2,7 +2,7 @@
 """
 Clients, backends and rules for tests of the forwarding path nat, on which the kernel forwards
 connections from the client's first packet on. Test files import the fixtures `start`, `leased`,
-`serve` and `many_clients`.
+`by_clients`, `serve` and `many_clients`.
 """
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from . import bpf, lane as lanes, takeover
 from .backends import Backend
 from .daemon import NO_LEASE, Daemon, rule
 from .grafting import endpoint
-from .net import BACKEND_ADDR, CLIENT, LB_ADDR, Net
+from .net import BACKEND_ADDR, CLIENT, LB, LB_ADDR, Net
 from .process import PATIENCE, run, wait_until
 from .settling import skip_address_detection, wait_followed
 
@@ -80,6 +80,14 @@ def leased(daemon: Callable[..., Daemon]) -> Start:
 def start(daemon: Callable[..., Daemon]) -> Start:
     """Like `leased`, but backends need no lease, so that every connection can take the path."""
     return functools.partial(_begin, daemon, **NO_LEASE)
+
+
+@pytest.fixture
+def by_clients(net: Net) -> Iterator[None]:
+    """A firewall with a helper. Only clients can show whom that gets, so they earn the leases."""
+    with net.nft(LB, """ct helper ftp { type "ftp" protocol tcp; }
+            chain c { type filter hook output priority 0; tcp dport 21 ct helper set "ftp"; }"""):
+        yield
 
 
 @pytest.fixture(scope="module")

@@ -9,7 +9,7 @@ from collections import Counter
 import pytest
 
 from lbtest.grafting import endpoint
-from lbtest.nat import BACK, LISTEN, Busy, addr, ask, leased, names, nat_rule, serve
+from lbtest.nat import BACK, LISTEN, Busy, addr, ask, by_clients, leased, names, nat_rule, serve
 from lbtest.net import BACKEND_ADDR, LB, LB_ADDR
 from lbtest.process import run, wait_until
 from lbtest.routing import POLICIES, encrypted
@@ -18,16 +18,6 @@ from lbtest.talk import Talk
 
 LONG_MS = 60000  # a lease that outlasts its test
 EARNS, ON_NAT = ("relay", "lease"), ("nat", "none")
-# Only clients can show a helper, so they earn the leases. With a limit, leases do not last.
-HELPER = """ct helper ftp { type "ftp" protocol tcp; }
-    chain c { type filter hook output priority 0; tcp dport 21 ct helper set "ftp";
-              tcp dport 21 limit rate over 9/second drop; }"""
-
-
-@pytest.fixture
-def by_clients(net):
-    with net.nft(LB, HELPER):
-        yield
 
 
 def ways(lines):
@@ -63,7 +53,6 @@ def test_the_first_connection_earns_the_lease_and_the_next_ones_take_the_path(ne
     d.stop()
 
 
-@pytest.mark.usefixtures("by_clients")
 def test_few_connections_renew_a_lease_that_is_too_short_for_handshakes(net, leased, serve):
     serve(0)
     d = leased(nat_rule([addr()]), lease_ms=90)

@@ -12,7 +12,7 @@ import pytest
 from lbtest import machine
 from lbtest.clients import address
 from lbtest.daemon import NO_LEASE
-from lbtest.nat import (BACK, CLIENTS, LISTEN, Busy, addr, ask, assert_on_nat, leased,
+from lbtest.nat import (BACK, CLIENTS, LISTEN, Busy, addr, ask, assert_on_nat, by_clients, leased,
                         many_clients, names, nat_rule, serve, start, talk)  # fixtures too
 from lbtest.net import BACKEND, BACKEND_ADDR, LB, LB_ADDR
 from lbtest.process import BUILD, PATIENCE, run, wait_until
@@ -109,6 +109,7 @@ def test_no_client_misses_the_path_while_its_rule_changes(net, start, farm, bala
     assert_on_nat(d, len(busy.answers))
 
 
+@pytest.mark.usefixtures("by_clients")
 def test_a_reload_ends_a_lease_only_with_new_sources(net, leased, serve):
     def carriers():
         logged = len(d.flows())

@@ -82,13 +82,14 @@ def test_a_client_that_gets_no_forwarded_answer_goes_to_sockets(net, start, serv
 def test_syns_that_no_handshake_follows_bar_no_client(net, start, serve, cookies):
     d = begin(start, serve, 4)
     with chain(net, LB, "input", "ct state invalid drop"), \
-            sysctls(net, [(LB, "net.ipv4.tcp_syncookies", cookies)]), \
             chain(net, CLIENT, "input", f"{ANSWERS} drop"), contextlib.ExitStack() as stack:
         net.flush_conntrack(LB)
         for _ in range(3):
             s = stack.enter_context(net.call(CLIENT, socket.socket))
             s.setblocking(False)
             s.connect_ex(TO)
+        # Not earlier: with 2, the daemon closes the path as soon as it notices.
+        stack.enter_context(sysctls(net, [(LB, "net.ipv4.tcp_syncookies", cookies)]))
         wait_until(lambda: counted(d, "unheard") == 3, 15, "the listener gets them", every=0.2)
         time.sleep(2)  # in which the daemon would prompt the clients again
         # A limit of the firewall counts these entries against the client.

@@ -17,7 +17,7 @@ import pytest
 from lbtest import lane as lanes, takeover
 from lbtest.daemon import NO_LEASE
 from lbtest.nat import BACK, LISTEN, TO, addr, ask, echo, echoes, names, nat_rule, talk
-from lbtest.nat import serve, start, successor  # fixtures
+from lbtest.nat import by_clients, serve, start, successor  # fixtures
 from lbtest.net import CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 from lbtest.routing import added
@@ -234,6 +234,7 @@ def test_a_connection_that_the_old_daemon_hands_over_has_a_reason(net, start, se
 
 
 @pytest.mark.parametrize("second", ["hands over", "is killed"])
+@pytest.mark.usefixtures("by_clients")
 def test_a_third_daemon_leaves_the_first_one_its_pairs(net, daemon, serve, successor, second):
     """A flow whose data cannot be delivered stays half grafted, and so with its daemon."""
     serve(0, echoes)
