@@ -34,6 +34,7 @@
 #include "service/rule.h"
 #include "service/withdraw.h"
 #include "tcp/table/entries.h"
+#include "tls/cache.h"
 
 /*
  * Longest wait of poll(2) while removed rules still have flows, or while the file has just changed.
@@ -52,6 +53,7 @@ static void run_look_at_named_files(struct lb_run *r, bool fresh)
 static void run_reload(struct lb_run *r)
 {
 	LB_AUTO(lb_config_trace_fini) struct lb_config_trace trace = {0};
+	LB_TLS_LOAD(load);
 
 	r->reload_waits = false;
 	lb_file_watch_reset(r->watch);

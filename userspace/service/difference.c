@@ -146,13 +146,17 @@ static void difference_walk_block(struct walk *w, const struct lb_schema_block *
 
 /* --- files ------------------------------------------------------------------------------------ */
 
+/* Begins to look at *next, behind the last match: both lists have mostly the same order. */
 static bool difference_has_file(const struct lb_dated_files *files,
-				const struct lb_dated_file *file)
+				const struct lb_dated_file *file, size_t *next)
 {
-	for (size_t i = 0; i < files->count; i++)
-		if (!memcmp(files->all[i].digest, file->digest, sizeof(file->digest)) &&
-		    !strcmp(files->all[i].path, file->path))
+	for (size_t tried = 0; tried < files->count; tried++) {
+		const struct lb_dated_file *one = &files->all[(*next)++ % files->count];
+
+		if (!memcmp(one->digest, file->digest, sizeof(file->digest)) &&
+		    !strcmp(one->path, file->path))
 			return true;
+	}
 	return false;
 }
 
@@ -168,12 +172,13 @@ static void difference_walk_tls_files(struct walk *w, const char *block,
 				      const struct lb_dated_files *is)
 {
 	char text[PATH_MAX + 64] = "", date[32];
+	size_t next = 0;
 
 	for (size_t i = 0; i < is->count; i++) {
 		const time_t end = (time_t)is->all[i].end;
 		struct tm tm;
 
-		if (difference_has_file(was, &is->all[i]) || !gmtime_r(&end, &tm) ||
+		if (difference_has_file(was, &is->all[i], &next) || !gmtime_r(&end, &tm) ||
 		    !strftime(date, sizeof(date), "%F %R UTC", &tm))
 			continue;
 		snprintf(text, sizeof(text), "%s has changed, and expires on %s", is->all[i].path,
