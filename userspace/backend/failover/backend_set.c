@@ -56,6 +56,7 @@ struct lb_backend_set {
 	bool in_force;
 	bool is_numeric; /* each entry is an address that always means the same */
 	uint32_t count;
+	uint32_t next; /* where the search for a twin begins: most entries keep their order */
 	struct lb_timer retry;
 };
 
@@ -150,20 +151,24 @@ static int backend_set_make_backend(const struct lb_backend_set *r, const struct
 struct held {
 	struct lb_backend **at;
 	uint32_t count;
+	uint32_t next; /* where a search begins: most backends keep their order */
 };
 
-static struct lb_backend *backend_set_find(const struct held *held, const struct item *p,
+static struct lb_backend *backend_set_find(struct held *held, const struct item *p,
 					   const struct lb_addr *addr)
 {
-	for (uint32_t i = 0; i < held->count; i++)
-		if (held->at[i]->entry == p->entry && lb_addr_equal(&held->at[i]->addr, addr))
-			return lb_pool_hold(held->at[i]);
+	for (uint32_t i = 0; i < held->count; i++) {
+		struct lb_backend *b = held->at[held->next++ % held->count];
+
+		if (b->entry == p->entry && lb_addr_equal(&b->addr, addr))
+			return lb_pool_hold(b);
+	}
 	return lb_pool_find_left(p->entry, addr);
 }
 
 /* Adds the backend at <at> to <fresh>: the one that exists already, or a new one. */
 static int backend_set_add(const struct lb_backend_set *r, const struct item *p,
-			   const struct lb_resolved *at, const struct held *old, struct held *fresh)
+			   const struct lb_resolved *at, struct held *old, struct held *fresh)
 {
 	struct lb_backend *b = backend_set_find(old, p, &at->addr);
 	int err = b ? backend_set_choose_sources(r, p, b)
@@ -180,8 +185,7 @@ static int backend_set_add(const struct lb_backend_set *r, const struct item *p,
 }
 
 /* Fills <fresh> with the backends of all entries. fresh->at has space for all of them. */
-static int backend_set_fill(const struct lb_backend_set *r, const struct held *old,
-			    struct held *fresh)
+static int backend_set_fill(const struct lb_backend_set *r, struct held *old, struct held *fresh)
 {
 	int err = 0;
 
@@ -243,7 +247,7 @@ static int backend_set_watch(const struct lb_backend_set *r, const struct held *
 
 static int backend_set_apply(struct lb_backend_set *r)
 {
-	struct held old = {NULL, 0}, fresh = {NULL, 0};
+	struct held old = {0}, fresh = {0};
 	int err = lb_pool_snapshot(r->rule->pool, &old.at, &old.count);
 
 	if (err)
@@ -448,7 +452,7 @@ uint32_t lb_backend_set_names_count(const struct lb_backend_set *r)
 
 static void backend_set_start_search(struct item *p)
 {
-	struct held all = {NULL, 0};
+	struct held all = {0};
 
 	if (!lb_pool_snapshot(p->set->rule->pool, &all.at, &all.count))
 		for (uint32_t i = 0; i < all.count; i++)
@@ -460,7 +464,7 @@ static void backend_set_start_search(struct item *p)
 /* Uses the first address again that has served a client since the search began. */
 static void backend_set_search(struct item *p)
 {
-	struct held all = {NULL, 0};
+	struct held all = {0};
 
 	if (lb_pool_snapshot(p->set->rule->pool, &all.at, &all.count))
 		all.count = 0;
@@ -601,6 +605,26 @@ void lb_backend_set_note_dropped(const struct lb_backend_set *r, struct lb_backe
 			(void)lb_dropped_note(old->rule, old->items[i]->entry);
 }
 
+static bool backend_set_is_same_string(const char *a, const char *b)
+{
+	return a && b ? !strcmp(a, b) : a == b;
+}
+
+/* Whether lb_pool_settle() has anything to do for <p>. It visits every backend of the pool. */
+static bool backend_set_needs_settling(const struct item *p)
+{
+	const struct lb_backend_config *was = p->twin ? p->twin->config : NULL, *is = p->config;
+
+	return !was || was->weight != is->weight || was->backup != is->backup ||
+	       was->drain != is->drain || was->origin != is->origin ||
+	       was->check.enabled != is->check.enabled ||
+	       was->max_connections != is->max_connections ||
+	       !backend_set_is_same_string(was->name, is->name) ||
+	       p->twin->set->config->hash_by != p->set->config->hash_by ||
+	       p->twin->set->config->backend_connection_limit !=
+		       p->set->config->backend_connection_limit;
+}
+
 int lb_backend_set_commit(struct lb_backend_set *r, struct lb_backend_set **old,
 			  bool checks_changed)
 {
@@ -613,8 +637,9 @@ int lb_backend_set_commit(struct lb_backend_set *r, struct lb_backend_set **old,
 	for (uint32_t i = 0; i < r->count; i++) {
 		bool listed = r->items[i]->twin != NULL;
 
+		if (backend_set_needs_settling(r->items[i]))
+			lb_pool_settle(r->items[i]->entry, config, &config->backends[i]);
 		backend_set_inherit(r->items[i]);
-		lb_pool_settle(r->items[i]->entry, config, &config->backends[i]);
 		if (r->items[i]->returns && !r->items[i]->resumes)
 			lb_pool_reset_entry(r->items[i]->entry, config);
 		if (listed)
@@ -696,7 +721,7 @@ bool lb_backend_set_retire(struct lb_backend_set *r)
 
 void lb_backend_set_empty(struct lb_backend_set_env *env, const struct lb_rule *rule)
 {
-	struct held old = {NULL, 0};
+	struct held old = {0};
 
 	lb_absent_review_all(rule->pool, true);
 	if (lb_pool_snapshot(rule->pool, &old.at, &old.count))
@@ -726,17 +751,11 @@ static void backend_set_item_free(struct item **pp)
 	free(p);
 }
 
-static bool backend_set_is_same_string(const char *a, const char *b)
-{
-	return a && b ? !strcmp(a, b) : a == b;
-}
-
-/* The search begins at index <likely>, because most entries keep their place in the list. */
-static struct item *backend_set_find_twin(const struct lb_backend_set *old,
-					  const struct lb_backend_config *config, uint32_t likely)
+static struct item *backend_set_find_twin(struct lb_backend_set *old,
+					  const struct lb_backend_config *config)
 {
 	for (uint32_t i = 0; old && i < old->count; i++) {
-		struct item *p = old->items[(likely + i) % old->count];
+		struct item *p = old->items[old->next++ % old->count];
 
 		if (lb_pool_entry_is(p->entry, config))
 			return p;
@@ -784,7 +803,7 @@ static int backend_set_item_new(struct lb_backend_set *r, const struct lb_backen
 	p->config = config;
 	p->numeric.weight = 1;
 	lb_timer_init(&p->look, backend_set_on_look);
-	p->twin = backend_set_find_twin(old, config, r->count);
+	p->twin = backend_set_find_twin(old, config);
 	p->entry = p->twin ? p->twin->entry : lb_dropped_find(r->rule->pool, config);
 	p->resumes = p->entry && !p->twin;
 	if (!p->entry)
@@ -825,6 +844,8 @@ int lb_backend_set_new(struct lb_backend_set **ret, struct lb_backend_set_env *e
 	r->rule = rule;
 	r->config = config;
 	lb_timer_init(&r->retry, backend_set_on_retry);
+	if (old)
+		old->next = 0;
 	r->items = calloc(count + 1, sizeof(struct item *));
 	if (!r->items)
 		return -ENOMEM;
