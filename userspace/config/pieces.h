@@ -55,7 +55,7 @@ size_t lb_pieces_recognise(struct lb_pieces *pieces, const struct lb_pieces *bef
  */
 size_t lb_pieces_shorten(const struct lb_pieces *pieces, const char *text, size_t size, char *out);
 
-/* Returns the tree of that copy if all its rules are placeholders, without parsing. NULL: no memory. */
+/* Builds the tree of that copy if it has nothing but placeholders. NULL: out of memory. */
 struct lb_yaml *lb_pieces_build(const struct lb_pieces *pieces);
 
 /*

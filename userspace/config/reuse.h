@@ -3,14 +3,14 @@
  * Lets a new configuration share the memory of its unchanged rules with the one in force. A load
  * must give the same configuration and the same messages with and without that.
  *
- * A rule is *reused* if its tree is the same as before. It is not read, completed, compared or freed
- * again. That needs a rule that follows from its tree alone: it names no interface, lists no backend
- * twice, and has no backend that lbctl has changed. Nor may the load have to read its certificates
- * or passwords.
+ * A rule is *reused* if its tree is the same as before. It is not read, completed, compared or
+ * freed again. That needs a rule that follows from its tree alone: it names no interface, lists no
+ * backend twice, and has no backend that lbctl has changed. Nor may the load have to read its
+ * certificates or passwords.
  *
- * Such a rule is also *skipped* if its piece of the file (config/pieces.h) and the top level are the
- * same as before, and if no message was about it. It is neither parsed nor checked by itself, and
- * the tree has a placeholder for it. Only the checks that compare rules see it. If one of them
+ * Such a rule is also *skipped* if its piece of the file (config/pieces.h) and the top level are
+ * the same as before, and if no message was about it. It is neither parsed nor checked by itself,
+ * and the tree has a placeholder for it. Only the checks that compare rules see it. If one of them
  * mentions it, or if the load has an error, the load begins again and skips nothing.
  */
 #ifndef LB_CONFIG_REUSE_H

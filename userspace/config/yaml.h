@@ -68,7 +68,7 @@ struct lb_yaml_node {
 	uint32_t end_line, end_column;
 	/* Sequence or mapping: it has an anchor, an alias, a tag or a merge key, at any depth. */
 	bool is_tied;
-	/* The caller has put this empty mapping in place of a text that it knows; NULL: it has not. */
+	/* Set by the caller, if this empty mapping stands in place of a text that it knows. */
 	const void *known;
 
 	struct lb_yaml_node *next; /* in the list lb_yaml.all */

@@ -12,8 +12,8 @@
 #include "kernel/admission/acl_list.h"
 
 /*
- * A shared map costs a descriptor. That pays for a large list, which admission and nat both get, and
- * for one of several rules. During a reload, its forecast (cuts.h) is a holder too.
+ * A shared map costs a descriptor. That pays for a large list, which admission and nat both get,
+ * and for one of several rules. During a reload, its forecast (cuts.h) is a holder too.
  */
 #define SHARED_ENTRIES 4096u
 #define SHARED_HOLDERS 3u
@@ -50,7 +50,7 @@ static bool share_has_same_entries(const struct lb_prefix *a, const struct lb_pr
 	return !count || a == b || !memcmp(a, b, count * sizeof(*a));
 }
 
-static bool share_is_same(struct lists a, struct lists b)
+static bool share_has_same_lists(struct lists a, struct lists b)
 {
 	return a.allow_file == b.allow_file && a.deny_file == b.deny_file &&
 	       a.allow_count == b.allow_count && a.deny_count == b.deny_count &&
@@ -66,7 +66,7 @@ bool lb_acl_share_has_lists(const struct lb_rule_config *c)
 
 bool lb_acl_share_is_same(const struct lb_rule_config *a, const struct lb_rule_config *b)
 {
-	return share_is_same(share_lists_of(a), share_lists_of(b));
+	return share_has_same_lists(share_lists_of(a), share_lists_of(b));
 }
 
 /* --- compiling -------------------------------------------------------------------------------- */
@@ -119,7 +119,7 @@ static struct tree *share_find(struct lists lists)
 	lb_list_for_each (node, &trees) {
 		struct tree *t = lb_container_of(node, struct tree, node);
 
-		if (share_is_same(t->lists, lists))
+		if (share_has_same_lists(t->lists, lists))
 			return t;
 	}
 	return NULL;

@@ -23,7 +23,7 @@
 
 /* Returns the overrides of all rules; NULL: out of memory. */
 json_t *lb_overrides_list(struct lb_backends *b);
-/* Whether a rule that the committed <changes> have changed may have any. The others cost nothing. */
+/* Whether a rule that the committed <changes> have changed may have any. Skips the others. */
 bool lb_overrides_may_have_returned(struct lb_backends *b, const struct lb_backends_change *changes,
 				    size_t count);
 /* Whether <list> is an array of well-formed items. Pure. */

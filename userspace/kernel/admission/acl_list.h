@@ -20,8 +20,8 @@ int lb_acl_list_put(const struct bpf_object *object, int v4_fd, int v6_fd, uint3
 void lb_acl_list_remove(int v4_fd, int v6_fd, uint32_t rule);
 
 /*
- * From now on all rules and programs that get the list at <nodes> have one map for it, which costs a
- * descriptor. Without memory, each keeps a map of its own. The nodes must stay as they are until
+ * From now on all rules and programs that get the list at <nodes> have one map for it, which costs
+ * a descriptor. Without memory, each keeps a map of its own. The nodes must stay as they are until
  * lb_acl_list_unshare(), which is harmless for any other list. Any thread.
  */
 void lb_acl_list_share(const void *nodes);
