@@ -31,13 +31,13 @@ pytestmark = pytest.mark.skipif(not (shutil.which("haproxy") and shutil.which("n
                                 reason="haproxy or nginx is not installed")
 
 
-def script(name, *words):
-    return ["env", f"LB_BUILD={BUILD}", sys.executable, "-B", ROOT / "scripts/benchmarks" / name,
-            *words]
+def script(name, folder, *words):
+    return ["env", f"LB_BUILD={BUILD}", f"TMPDIR={folder}", sys.executable, "-B",
+            ROOT / "scripts/benchmarks" / name, *words]
 
 
 def briefly(name, folder, workloads, *words):
-    return script(name, "--program", PROGRAM, "--out", folder, "--workloads", workloads,
+    return script(name, folder, "--program", PROGRAM, "--out", folder, "--workloads", workloads,
                   "--rounds", "2", "--seconds", "0.1", "--rate", "200", "--workers", "1", *words)
 
 
@@ -48,7 +48,7 @@ def balancer(folder, workloads, *words):
 @contextlib.contextmanager
 def helper(net, folder, side, address=None):
     process = net.start(side, f"helper-{side}", script(
-        "bench_helper.py", "--balancer", address or BALANCER[side, 4]), folder)
+        "bench_helper.py", folder, "--balancer", address or BALANCER[side, 4]), folder)
     try:
         wait_until(lambda: "Waiting at" in process.stdout, 30, lambda: process.stderr)
         yield process
@@ -121,8 +121,8 @@ def test_a_run_changes_no_setting_and_cleans_up_when_it_is_ended(net, folder, nu
 
     with net.nft(LB, FIREWALL % "accept"), helper(net, folder, CLIENT) as both:
         before = settings(net)
-        main = net.start(LB, "balancer", ["env", f"TMPDIR={folder}", *balancer(
-            folder, "connections", "--rounds", "1000")], folder)
+        main = net.start(LB, "balancer", balancer(folder, "connections", "--rounds", "1000"),
+                         folder)
         wait_until(clients_connect, 60, "layer4-lb gets clients", every=0.1)
         assert traces(net, main.pid) and settings(net) == before
         main.signal(number)
