@@ -13,6 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/auxv.h>
+#include <sys/eventfd.h>
 #include <sys/param.h>
 #include <unistd.h>
 
@@ -63,6 +64,9 @@
 #include "tls/shared_tickets.h"
 #include "worker.h"
 #include "xdp/xdp.h"
+
+/* More descriptors than the parts open. */
+#define PARTS_FDS 256u
 
 /* What exists only while a service starts. */
 struct start {
@@ -468,10 +472,27 @@ static void *start_run_threads_unprivileged(void *arg)
 	return NULL;
 }
 
+/*
+ * A killed process loses its highest descriptors first. A listener that outlived the programs by
+ * milliseconds would accept clients only to reset them. So the low numbers are kept for the parts.
+ */
+static int start_listen_above_parts(struct start *start, struct lb_listen_fds *listen_fds)
+{
+	int kept[PARTS_FDS], err;
+	const size_t count = MIN(LB_ARRAY_SIZE(kept), start->s->limits.fds.max / 4);
+
+	for (size_t i = 0; i < count; i++)
+		kept[i] = eventfd(0, EFD_CLOEXEC);
+	err = start_listen(start, listen_fds);
+	for (size_t i = 0; i < count; i++)
+		lb_cleanup_close(&kept[i]);
+	return err;
+}
+
 /* The main thread still needs its privileges for the programs, so another one starts the rest. */
 static int start_serve_early(struct start *start, struct lb_listen_fds *listen_fds)
 {
-	int err = start_listen(start, listen_fds) ?: lb_early_accept(&start->listeners);
+	int err = start_listen_above_parts(start, listen_fds) ?: lb_early_accept(&start->listeners);
 	pthread_t starter;
 
 	if (err)

@@ -7,7 +7,6 @@
 #include "kernel/nat/nat.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -261,12 +260,6 @@ void lb_nat_set_ports(struct lb_nat *nat, uint16_t port_min, uint16_t port_max)
 {
 	nat->config->port_max = nat->own.port_max = port_max;
 	nat->config->port_min = nat->own.port_min = port_min;
-}
-
-void lb_nat_outlive_listeners(const struct lb_nat *nat, const int fds[2])
-{
-	(void)dup3(bpf_map__fd(nat->skel->maps.lb_nat_syn), fds[0], O_CLOEXEC);
-	(void)dup3(bpf_map__fd(nat->skel->maps.lb_nat_witness), fds[1], O_CLOEXEC);
 }
 
 bool lb_nat_was_open(const struct lb_graft_table *grafts)

@@ -43,12 +43,6 @@ int lb_nat_open(struct lb_nat **ret, struct lb_graft_table *grafts, const struct
 void lb_nat_close(struct lb_nat **nat, bool keep);
 /* Gives ports to a path that was opened without any, and so has no rule. */
 void lb_nat_set_ports(struct lb_nat *nat, uint16_t port_min, uint16_t port_max);
-/*
- * Makes <fds> further descriptors of the two tables whose end stops new flows. A killed process
- * loses its lowest descriptors last. If a listener outlived the tables, it would accept clients
- * only to reset them.
- */
-void lb_nat_outlive_listeners(const struct lb_nat *nat, const int fds[2]);
 /* Whether an earlier daemon has used the path with the tables of <grafts>. */
 bool lb_nat_was_open(const struct lb_graft_table *grafts);
 /* Whether the tables are those of an earlier daemon. */

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* The path `nat` as a part of the service. */
 #include <string.h>
-#include <sys/eventfd.h>
 
 #include "backend/source/ports.h"
 #include "base/cleanup.h"
@@ -64,11 +63,6 @@ static int nat_part_begin(struct lb_service *s)
 	s->nat.visit_listeners = nat_part_visit_listeners;
 	s->nat.take_flows = nat_part_take_flows;
 	lb_nat_rules_explain(&s->nat, LB_WHY_CHANGING);
-	/* These only keep two numbers below those of the listeners. */
-	for (size_t i = 0; i < LB_ARRAY_SIZE(s->nat.low_fds); i++)
-		s->nat.low_fds[i] = lb_parts_ask_for(s->config, LB_CARRIER_GRAFT)
-					    ? eventfd(0, EFD_CLOEXEC)
-					    : -1;
 	return 0;
 }
 
@@ -98,7 +92,6 @@ static void nat_part_load(struct lb_service *s, uint16_t port_min)
 	err = err ?: lb_nat_backends_new(&backends, nat);
 	err = err ?: lb_nat_flows_new(&s->nat.flows, nat, backends, s->grafts);
 	if (!err) {
-		lb_nat_outlive_listeners(nat, s->nat.low_fds);
 		lb_service_hold(s);
 		s->nat.nat = nat;
 		s->nat.backends = backends;
@@ -212,9 +205,6 @@ static void nat_part_halt(struct lb_service *s)
 
 static void nat_part_close(struct lb_service *s)
 {
-	for (size_t i = 0; i < LB_ARRAY_SIZE(s->nat.low_fds); i++)
-		if (s->nat.low_fds[i] > 0)
-			lb_cleanup_close(&s->nat.low_fds[i]);
 	lb_nat_flows_free(&s->nat.flows);
 	lb_nat_backends_free(&s->nat.backends);
 	lb_nat_close(&s->nat.nat, lb_service_keeps_flows(s));

@@ -50,8 +50,7 @@ struct lb_nat_env {
 	/* Moves the young flows of all rules into the flow table, and waits for that. */
 	void (*take_flows)(const struct lb_nat_env *env);
 
-	int low_fds[2];  /* owned, for lb_nat_outlive_listeners(); 0 or less: there is none */
-	enum lb_why why; /* atomic: why all SYNs go to the listeners */
+	enum lb_why why;                /* atomic: why all SYNs go to the listeners */
 	bool limits[LB_NAT_LIMIT_MAX_]; /* atomic: those that are reached */
 };
 
