@@ -222,6 +222,19 @@ bool lb_accept_admit(struct lb_acceptor *a, int fd, const struct lb_addr *client
 }
 
 /*
+ * A few events can keep a worker busy with TLS handshakes. Their clients must then wait in the
+ * handshake row and not in the backlog, which serves the oldest first even if they have left.
+ */
+static bool accept_has_little_to_do(const struct lb_flow_env *env)
+{
+	const struct lb_handshake_row *row = &env->handshakes;
+
+	return lb_loop_load(env->carrier.loop) <= LIGHT_LOAD &&
+	       lb_loop_now_ns(env->carrier.loop) - row->turn_ns >
+		       row->spent_ns + LB_HANDSHAKE_TURN_NS;
+}
+
+/*
  * An accept(2) that finds no client has made and freed a socket. A worker with little to do rather
  * lets epoll tell whether there is another one.
  */
@@ -229,7 +242,7 @@ static void accept_on_connection(struct lb_watch *w, uint32_t events)
 {
 	struct lb_acceptor *a = lb_container_of(w, struct lb_acceptor, watch);
 
-	(void)accept_clients(a, lb_loop_load(a->env->carrier.loop) <= LIGHT_LOAD ? 1 : ACCEPTS_MAX);
+	(void)accept_clients(a, accept_has_little_to_do(a->env) ? 1 : ACCEPTS_MAX);
 }
 
 /* A pause lasts until the backlog is empty, so that the log has two lines for it. */
