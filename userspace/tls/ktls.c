@@ -43,6 +43,7 @@ static void ktls_ends_close(struct ends *e)
 /* Connects two sockets over the loopback address of <family>. */
 static int ktls_connect_ends(struct ends *e, int family)
 {
+	const struct timeval patience = {.tv_sec = 1}; /* a firewall may drop packets on lo */
 	struct lb_addr addr = {.sa.sa_family = (sa_family_t)family};
 	socklen_t len = family == AF_INET6 ? sizeof(addr.in6) : sizeof(addr.in4);
 	LB_AUTO_CLOSE int listener = socket(family, SOCK_STREAM | SOCK_CLOEXEC, 0);
@@ -55,8 +56,11 @@ static int ktls_connect_ends(struct ends *e, int family)
 	    getsockname(listener, &addr.sa, &len))
 		return -errno;
 	e->from = socket(family, SOCK_STREAM | SOCK_CLOEXEC, 0);
-	if (e->from < 0 || connect(e->from, &addr.sa, len))
-		return -errno;
+	if (e->from < 0 ||
+	    setsockopt(e->from, SOL_SOCKET, SO_SNDTIMEO, &patience, sizeof(patience)) ||
+	    setsockopt(listener, SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof(patience)) ||
+	    connect(e->from, &addr.sa, len))
+		return errno == EINPROGRESS ? -ETIMEDOUT : -errno;
 	e->to = accept4(listener, NULL, NULL, SOCK_CLOEXEC);
 	return e->to < 0 ? -errno : 0;
 }
