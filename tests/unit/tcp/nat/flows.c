@@ -16,6 +16,7 @@
 
 #include "base/clock.h"
 #include "base/hash.h"
+#include "kernel/records.h"
 #include "tcp/table/check/keepalive.h"
 #include "unit/tcp/table/table.h"
 
@@ -66,11 +67,24 @@ static int nat_teardown(void **state)
 	return teardown(state);
 }
 
+/* What the program does when it selects the first backend. */
+static void mark(void)
+{
+	nat.terms.marked[0] = LB_NAT_SELECTED;
+	if (!nat.terms.dozes)
+		return;
+	nat.terms.dozes = 0;
+	nat.notices[nat.notices_count++] = (struct lb_nat_notice){.kind = LB_NAT_NOTICE_BUSY};
+	nat.ring->fn(nat.ring, EPOLLIN);
+}
+
 /* What the program records of a flow of 30 ms: 3 ms to connect, then 5 ms to the first byte. */
 static struct lb_nat_record *record(void)
 {
-	struct lb_nat_record *r = &nat.records[nat.records_count++];
+	struct lb_nat_record *r;
 
+	mark();
+	r = &nat.records[nat.records_count++];
 	*r = (struct lb_nat_record){.client = {htonl(0xc0000209)},
 				    .server = {htonl(0xc0000201)},
 				    .client_port = htons(4000),
@@ -91,6 +105,7 @@ static struct lb_graft *flow_of(uint32_t pair, uint64_t ms)
 {
 	struct lb_graft *g = graft(pair);
 
+	mark();
 	/* The program has ports of its own. */
 	lb_ports_release(fx.ports, lb_graft_port(g));
 	g->accept_ns = fx.now_ns - ms * 1000000;
@@ -133,17 +148,38 @@ static void a_flow_that_ended_in_the_kernel_is_counted_and_logged(void **state)
 	assert_int_equal(fx.backend.active, 0);
 }
 
-static void ends_are_read_at_short_intervals_while_there_are_some(void **state)
+static void ends_are_read_at_short_intervals_while_there_are_many(void **state)
 {
+	unsigned int count = 0;
+
 	begin();
-	record();
+	while (count < LB_RECORDS_SLICE) {
+		for (; nat.records_count < LB_ARRAY_SIZE(nat.records); count++)
+			record();
+		lb_nat_shard_read(shard);
+	}
 	advance(130);
 	record();
 	advance(22);
-	assert_int_equal(fx.lines, 2);
+	assert_int_equal(fx.lines, count + 1);
 	record();
 	lb_nat_shard_read(shard);
-	assert_int_equal(fx.lines, 3);
+	assert_int_equal(fx.lines, count + 2);
+}
+
+static void the_shard_dozes_from_the_last_flow_to_the_next(void **state)
+{
+	begin();
+	flow_of(0, 0)->stage = LB_GRAFT_OPENING;
+	advance(20000);
+	assert_false(nat.terms.dozes);
+	fx.table[0].stage = LB_GRAFT_FREE;
+	nat.backends[0].flows = 0;
+	advance(1000 * (LB_NAT_REST_S + 3));
+	assert_true(nat.terms.dozes && !nat.terms.marked[0]);
+	record();
+	advance(2);
+	assert_true(fx.lines == 1 && !nat.terms.dozes);
 }
 
 static void a_client_that_no_backend_accepted_is_logged_without_one(void **state)
@@ -427,6 +463,7 @@ static void refusals_count_as_failures_of_the_backend(void **state)
 {
 	struct lb_nat_backend *shared = begin();
 
+	mark();
 	shared->failed[LB_NAT_REFUSED] = 3;
 	advance(1200);
 	assert_int_equal(failures, 3);
@@ -443,6 +480,7 @@ static struct lb_graft *opening(uint32_t timeout_ms)
 {
 	struct lb_graft *g = &fx.table[0];
 
+	mark();
 	g->stage = LB_GRAFT_OPENING;
 	g->owner = LB_GRAFT_BY_PROGRAM;
 	g->accept_ns = nat.sides[0].sent_ns = fx.now_ns;
@@ -465,6 +503,7 @@ static void a_syn_is_repeated_in_time_for_the_daemon_to_take_its_try_over(void *
 		struct lb_graft *g;
 
 		nat.rules[0].silent_ms = ms[i][0];
+		nat.rules[0].picks_count = 1;
 		advance(2010);
 		g = opening(ms[i][0]);
 		advance(ms[i][1] - 1);
@@ -565,8 +604,9 @@ static void an_end_after_a_pause_wakes_the_daemon_and_further_ones_are_polled(vo
 	begin();
 	advance(1);
 	notice(LB_NAT_NOTICE_CLOSED);
-	assert_int_equal(fx.forgotten, 1);
-	for (unsigned int i = 2; i < 100; i++) {
+	assert_true(fx.forgotten == 1 && nat.config.eager);
+	notice(LB_NAT_NOTICE_CLOSED);
+	for (unsigned int i = 3; i < 100; i++) {
 		assert_false(nat.config.eager);
 		notice(LB_NAT_NOTICE_CLOSED);
 		advance(LB_NAT_POLL_MS);
@@ -589,7 +629,6 @@ static void the_next_connection_from_the_same_port_keeps_an_entry(void **state)
 	assert_true(fx.forgotten == 1 && !fx.restored);
 	fx.returns = true;
 	notice(LB_NAT_NOTICE_CLOSED);
-	advance(LB_NAT_POLL_MS);
 	assert_true(fx.forgotten == 2 && !fx.restored);
 	notice(LB_NAT_NOTICE_CLOSED);
 	advance(LB_NAT_POLL_MS);
@@ -883,6 +922,7 @@ static void lost_records_get_a_warning_once_a_minute_and_at_the_stop(void **stat
 	begin();
 	dup2(log, STDERR_FILENO);
 	for (int i = 0; i < 10; i++) {
+		flow_of(0, 0)->stage = LB_GRAFT_OPENING;
 		nat.lost += 2;
 		advance(9000);
 	}
@@ -902,7 +942,8 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		TEST(a_flow_that_ended_in_the_kernel_is_counted_and_logged),
-		TEST(ends_are_read_at_short_intervals_while_there_are_some),
+		TEST(ends_are_read_at_short_intervals_while_there_are_many),
+		TEST(the_shard_dozes_from_the_last_flow_to_the_next),
 		TEST(a_client_that_no_backend_accepted_is_logged_without_one),
 		TEST(a_flow_without_a_known_backend_is_logged_with_its_address),
 		TEST(a_flow_comes_to_the_flow_table_when_it_is_a_second_old),

@@ -797,6 +797,7 @@ static inline struct lb_graft *living(uint32_t pair)
 					.ports = lb_ports_hold(fx.ports),
 					.counted = true};
 	fx.grafts->kept++;
+	lb_grafts_wake(fx.grafts);
 	return g;
 }
 
