@@ -157,7 +157,8 @@ static void ring_keep_notice(void *arg, const struct lb_nat_notice *n)
 	s->slice.notices[s->slice.notices_count++] = *n;
 	if (n->kind != LB_NAT_NOTICE_CLOSED)
 		return;
-	if (s->flows->closed_ns + DENSE_NS > nat_now_ns(s))
+	if (s->flows->closed_ns + DENSE_NS > nat_now_ns(s) ||
+	    __atomic_load_n(&s->flows->polls, __ATOMIC_RELAXED))
 		__atomic_store_n(&s->flows->closed, true, __ATOMIC_RELAXED);
 	s->flows->closed_ns = nat_now_ns(s);
 }
