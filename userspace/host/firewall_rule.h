@@ -40,8 +40,8 @@ enum {
 	 * Can the fate of this host's TCP connections change although the rules do not? That is so
 	 * with limits, times of day, ipsets, queues, and sets whose elements come or expire by
 	 * themselves. Of the rules for incoming packets, only an ipset for all ports counts. And
-	 * may a rule give TCP connections a helper, or count the open ones? Chains of the type `nat`
-	 * are not read.
+	 * may a rule give TCP connections a helper, or count the open ones? Chains of the type
+	 * `nat` are not read.
 	 */
 	LB_FIREWALL_STEADY = 1 << 5,
 };

@@ -151,8 +151,8 @@ static const struct lb_schema_key graft_keys[] = {
 	{"lease_ms", MS(lb_graft_config, lease_ms), RANGE(0, HOUR), .def = "1s",
 	 .help = "Packets on `nat` skip the host's firewall rules for outgoing traffic. So the "
 		 "daemon tests them with connections of its own, and a new rule against a backend "
-		 "holds within this time. 0 turns this test off, so that these rules do not apply on "
-		 "`nat`. See docs/forwarding.md."},
+		 "holds within this time. 0 turns this test off, so that these rules do not apply "
+		 "on `nat`. See docs/forwarding.md."},
 	{"max_flows", NUMBER(lb_graft_config, max_flows), RANGE(1, 1048576), .def = "65536",
 	 .help = "Largest number of open connections on `nat` and `graft` together. The kernel's "
 		 "tables grow with their use."},
@@ -202,8 +202,9 @@ static const struct lb_schema_key root_keys[] = {
 		 "answers 503, so that load balancers in front can react. See docs/reload.md."},
 	{"workers", NUMBER(lb_config, workers), RANGE(0, 256), .words = workers_words,
 	 .otherwise = "environment variable `NUM_ACCEPTORS`, or 0",
-	 .help = "Number of threads that handle connections. 0 means one per CPU core, or fewer under a CPU quota. If the file "
-		 "lacks this key, the environment variable `NUM_ACCEPTORS` can set the number."},
+	 .help = "Number of threads that handle connections. 0 means one per CPU core, or fewer "
+		 "under a CPU quota. If the file lacks this key, the environment "
+		 "variable `NUM_ACCEPTORS` can set the number."},
 	{"acceleration", WORD(lb_config, acceleration, acceleration_words), .def = "auto",
 	 .help = "Forwarding path for connections. `auto` lets the kernel forward a connection "
 		 "from its first packet on (`nat`), and otherwise chooses among `graft`, `sockmap` "

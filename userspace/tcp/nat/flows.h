@@ -15,9 +15,10 @@
 #include "tcp/table/table.h"
 
 /*
- * `ct count` and connlimit count a connection until its entry in conntrack is gone. Where a rule has
- * one, an end wakes the daemon up. While more follow closely, it polls at this distance, which the
- * loop rounds up to about 4 ms. The kernel itself counts an ended connection as long (nf_conncount.c, HZ=250).
+ * `ct count` and connlimit count a connection until its entry in conntrack is gone. Where the
+ * firewall has one, an end wakes the daemon up. While more follow closely, it polls at this
+ * distance, which the loop rounds up to about 4 ms. The kernel itself counts an ended connection as
+ * long (nf_conncount.c, HZ=250).
  */
 #define LB_NAT_POLL_MS 3u
 

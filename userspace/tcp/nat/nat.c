@@ -43,7 +43,7 @@
 #define SETTLE_MS 50u
 /* Backends whose routes are looked up again in one check, when no change of routes is known. */
 #define RENEW_MAX 128u
-/* Instead of such a number: only the rules have changed. Reloads may come several times a second. */
+/* Instead of such a number: only the rules have changed, as they may several times a second. */
 #define RULES_ONLY 0u
 
 struct lb_nat_service {
