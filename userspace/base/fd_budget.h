@@ -18,7 +18,7 @@ struct lb_fd_budget {
 	uint64_t sessions; /* open sessions of all workers */
 	uint64_t pipes;    /* open pipes for splice(2), pooled ones too */
 	uint64_t ports;    /* sockets of UDP's local ports; two of them count as a pair */
-	uint64_t coming;   /* sessions that the previous daemon may still hand over */
+	uint64_t coming;   /* pairs for the programs that load, or for sessions to be handed over */
 	uint64_t max;      /* limit for the sum of these four */
 	uint64_t idle;     /* the part of <ports> that has no flow, and closes on demand */
 	uint64_t kept;     /* the last part of <max>, kept for rules with few sessions */

@@ -435,7 +435,7 @@ static int start_prepare(struct start *start)
 	if (err)
 		return err;
 	lb_changes_mark(s);
-	lb_service_set_limits(s);
+	lb_service_set_limits(s, 0);
 	lb_tls_open_ktls(&s->limits, s->config);
 	return LB_PARTS_TRY(s, begin) ?: lb_service_open_log(s) ?: start_build_workers(start);
 }
@@ -498,6 +498,8 @@ static int start_serve_early(struct start *start, struct lb_listen_fds *listen_f
 	if (err)
 		return err;
 	lb_graft_ports_share(start->s->ports);
+	/* Early clients must leave descriptors for the programs. */
+	start->s->limits.fds.coming = PARTS_FDS / 2;
 	err = -pthread_create(&starter, NULL, start_run_threads_unprivileged, start);
 	if (err) {
 		lb_err("cannot start a thread: %s", strerror(-err));
@@ -560,7 +562,9 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	if (err)
 		return err;
 	/* The BPF objects and event loops are open by now, and flows get what is left. */
-	lb_service_set_limits(s);
+	lb_service_set_limits(s, 0);
+	if (start->workers_run)
+		__atomic_store_n(&s->limits.fds.coming, 0, __ATOMIC_RELAXED);
 	err = start->workers_run ? 0 : start_run_threads(start);
 	if (!err)
 		err = start_open_admin(start);

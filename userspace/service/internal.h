@@ -190,8 +190,11 @@ static inline bool lb_service_may_graft(const struct lb_service *s)
 	return s->grafts || !s->graft_report.why;
 }
 
-/* Sets limits.fds from the configuration, and from the descriptors that are open now. */
-void lb_service_set_limits(struct lb_service *s);
+/*
+ * Sets limits.fds from the configuration, and from the descriptors that are open now. Up to
+ * <passing> of those are about to be closed.
+ */
+void lb_service_set_limits(struct lb_service *s, uint64_t passing);
 
 /* Whether the kernel's flows outlive this daemon: after a takeover, or a start that has failed. */
 static inline bool lb_service_keeps_flows(const struct lb_service *s)

@@ -44,6 +44,9 @@
 #include "tcp/session/session.h"
 #include "worker.h"
 
+/* Descriptors that a reload has only while it lasts. They must not shrink the flows' budget. */
+#define RELOAD_FDS 16u
+
 /* The differences from the configuration in force, while they are told. */
 struct tally {
 	struct lb_audience to;
@@ -306,7 +309,7 @@ static void reload_commit(struct plan *p)
 	s->config = p->fresh;
 	lb_config_ref_put(&s->source);
 	s->source = LB_TAKE_PTR(p->ref);
-	lb_service_set_limits(s);
+	lb_service_set_limits(s, RELOAD_FDS);
 	lb_tls_open_ktls(&s->limits, s->config);
 	lb_service_let_go(s);
 	lb_log_change_commit(&p->log, s);

@@ -44,13 +44,14 @@ void lb_config_ref_put(struct lb_config_ref **pr)
 
 /* --- what all rules share --------------------------------------------------------------------- */
 
-void lb_service_set_limits(struct lb_service *s)
+void lb_service_set_limits(struct lb_service *s, uint64_t passing)
 {
 	struct lb_fd_needs needs = {
 		.checks = lb_backends_descriptors(s->backends, s->rules, s->rules_count),
 		.workers = s->workers_count,
 		.several_rules = s->config->rules_count > 1,
 	};
+	uint64_t open = lb_fds_open();
 
 	/* Removed rules and SNI routes have no listeners. */
 	for (size_t i = 0; i < s->config->rules_count; i++) {
@@ -60,7 +61,8 @@ void lb_service_set_limits(struct lb_service *s)
 			rule->addresses_count * (lb_config_is_udp(rule) ? 1 : s->workers_count);
 	}
 	needs.checks += s->config->health_ports_count ? LB_HEALTH_PORT_CLIENTS_MAX : 0;
-	lb_fd_budget_set(&s->limits.fds, lb_fds_raise_limit(), lb_fds_open(), &needs);
+	open = open > passing ? open - passing : 0;
+	lb_fd_budget_set(&s->limits.fds, lb_fds_raise_limit(), open, &needs);
 }
 
 /* --- the state of the process ----------------------------------------------------------------- */

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
 """What the daemon costs without clients: its start, its timers and its threads."""
+import contextlib
 import os
 import re
 import socket
@@ -63,6 +64,20 @@ def test_clients_are_served_while_the_programs_load(net, daemon, serve):
     d.wait_ready()
     assert [(f["carrier"], f["why"]) for f in d.wait_flows(1, rule="r")] == [("relay", "changing")]
     assert held == {re.search(r"CapPrm.*", Path(f"/proc/{d.pid}/status").read_text())[0]}
+    d.kill()
+
+
+def test_early_clients_leave_descriptors_for_the_programs(net, daemon, serve):
+    serve(0)
+    d = daemon({"rules": [nat_rule([addr()], acceleration="auto")], "workers": 2},
+               wrap=("prlimit", "--nofile=600:600"))
+    d.spawn()
+    wait_until(lambda: names(ask(net)) == ["0"], 20, "a client is served", every=0.002)
+    with contextlib.ExitStack() as clients:
+        for _ in range(300):
+            clients.enter_context(net.connect(LB_ADDR[4], LISTEN))
+        d.wait_ready()
+        assert d.count_log("new connections take the path nat"), d.log
     d.kill()
 
 
