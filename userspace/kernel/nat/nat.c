@@ -28,7 +28,7 @@
 #define HANDED_NS 5000000000ull
 /* See nat_size_notes(). */
 #define NOTES_PER_CPU 512u
-#define NOTES_MIN     2048u
+#define NOTES_MIN     1024u
 /* These notes wait as long as their clients do, so a full backlog needs as many. */
 #define HANDED_MIN 4096u
 
