@@ -103,7 +103,7 @@ static void graft_keep(struct lb_session *s)
 					.counted = true};
 	lb_grafts_keep_sni(s->env->carrier.grafts, s->pair.graft.entry, LB_TAKE_PTR(s->sni));
 	lb_returned_grafted(s);
-	__atomic_fetch_add(&s->env->carrier.grafts->kept, 1, __ATOMIC_RELAXED);
+	lb_grafts_count_kept(s->env->carrier.grafts);
 }
 
 /*

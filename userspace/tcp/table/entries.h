@@ -123,6 +123,13 @@ static inline void lb_grafts_wake(struct lb_grafts *grafts)
 		lb_doze_wake(&grafts->sweeps[i]);
 }
 
+/* Counts a flow that the flow tables keep from now on. Any thread. */
+static inline void lb_grafts_count_kept(struct lb_grafts *grafts)
+{
+	if (!__atomic_fetch_add(&grafts->kept, 1, __ATOMIC_SEQ_CST))
+		lb_grafts_wake(grafts);
+}
+
 /* Prepares the entries of <table>. Those that are free by their stage can be taken. 0 or -errno. */
 int lb_grafts_new(struct lb_grafts **ret, struct lb_graft_table *table,
 		  const struct lb_graft_config *config);

@@ -92,8 +92,7 @@ static void limits_enter(struct lb_flow_table *ft, uint32_t entry, const struct 
 	owner->returns = owner->returning = owner->revivals = 0;
 	owner->astray_s = 0;
 	lb_account_sni_route(ft->opts.account, rule, 1);
-	if (!__atomic_fetch_add(&ft->grafts->kept, 1, __ATOMIC_SEQ_CST))
-		lb_grafts_wake(ft->grafts);
+	lb_grafts_count_kept(ft->grafts);
 	if (limits_began_as_nat(ft, entry))
 		__atomic_fetch_add(&ft->grafts->kept_of_nat, 1, __ATOMIC_RELAXED);
 }
