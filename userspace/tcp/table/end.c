@@ -49,11 +49,12 @@ static void end_write_down(struct lb_flow_table *ft, uint32_t entry)
 		lb_stale_resets_send(&ft->resets, g, unheard);
 	lb_graft_note_settle(g, table_note_of(ft, entry));
 	lb_flow_table_count_bytes(ft, entry);
+	/* First, or the next daemon would write the line again after a crash in between. */
+	g->owner = LB_GRAFT_LINGERS;
 	lb_graft_record_end(ft->opts.account, table_owner_of(ft, entry), table_note_of(ft, entry),
 			    g, ft->grafts->snis[entry], table_now_ns(ft));
 	lb_flow_table_end_copy(ft, entry, true);
 	lb_flow_table_release(ft, entry);
-	g->owner = LB_GRAFT_LINGERS;
 }
 
 /* Logs the end of the flow if that is not done, and frees what the log needed. */
