@@ -10,12 +10,15 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/param.h>
+#include <unistd.h>
 
 #include "base/cleanup.h"
 #include "host/sysctl.h"
 
 #define ROOT    "/sys/fs/cgroup"
 #define ROOT_V1 ROOT "/cpu"
+/* Version 2 on a host that has both. */
+#define ROOT_HYBRID ROOT "/unified"
 
 /* <list> is the second field of a line in /proc/self/cgroup, which version 2 leaves empty. */
 static bool cgroup_lists(char *list, const char *controller)
@@ -49,7 +52,7 @@ int lb_cgroup_open(void)
 	char path[PATH_MAX];
 	int fd;
 
-	if (!cgroup_find(ROOT, "", path))
+	if (!cgroup_find(access(ROOT_HYBRID, F_OK) ? ROOT : ROOT_HYBRID, "", path))
 		return -ENOENT;
 	fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 	return fd < 0 ? -errno : fd;
