@@ -122,7 +122,9 @@ static int firewall_on_chain(const struct nlmsghdr *n, void *arg)
 			path.questions |=
 				LB_FIREWALL_LOOPBACK | (path.out ? LB_FIREWALL_SOURCES : 0);
 	}
-	path.questions |= nat ? 0 : LB_FIREWALL_CLAMPS | LB_FIREWALL_STEADY;
+	path.nat = nat;
+	path.questions |= nat ? 0 : LB_FIREWALL_CLAMPS;
+	path.questions |= nat && !path.out ? 0 : LB_FIREWALL_STEADY;
 	path.questions &= w->questions;
 	w->table = lb_nft_text(lb_nft_top(n, NFTA_CHAIN_TABLE));
 	firewall_reach(w, path, lb_nft_text(lb_nft_top(n, NFTA_CHAIN_NAME)), false);

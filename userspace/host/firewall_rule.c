@@ -449,7 +449,8 @@ static bool nft_varies(const struct rule *r, const char *name, const struct nlat
 	const char *xt = lb_nft_text(lb_netlink_inside(data, NFTA_MATCH_NAME));
 	const uint32_t key = lb_nft_number(data, NFTA_META_KEY);
 
-	if (!r->path.out)
+	/* In a chain of the type nat, the others spread connections that are translated anyway. */
+	if (!r->path.out || r->path.nat)
 		return !strcmp(name, "match") && !strcmp(xt, "set");
 	if (!strcmp(name, "match"))
 		return lb_nft_is_among(xt, VARYING_MATCHES);
@@ -465,7 +466,7 @@ static bool nft_acts(const char *name, const struct nlattr *data)
 	if (!strcmp(name, "target"))
 		return !lb_nft_is_among(lb_nft_text(lb_netlink_inside(data, NFTA_TARGET_NAME)),
 					" LOG NFLOG ");
-	return lb_nft_is_among(name, " immediate notrack queue reject ") ||
+	return lb_nft_is_among(name, " immediate masq nat notrack queue redir reject ") ||
 	       (!strcmp(name, "lookup") && lb_netlink_inside(data, NFTA_LOOKUP_DREG));
 }
 

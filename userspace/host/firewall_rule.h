@@ -72,6 +72,7 @@ struct lb_firewall_facts {
 struct lb_firewall_path {
 	uint8_t family;    /* NFPROTO_* of its table */
 	bool out;          /* they are on their way out */
+	bool nat;          /* in a chain of the type nat */
 	uint8_t questions; /* those that are about these packets */
 };
 
