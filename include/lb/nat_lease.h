@@ -14,8 +14,8 @@
  * and each check renews all leases. A change that may concern a backend ends them all.
  *
  * UPKEEP. So that no client has to earn a lease, the daemon sends backends a SYN of its own, and
- * resets the connection before it is complete (tcp/nat/upkeep.h). It does so for a new backend,
- * after a change, and for backends in use whose leases would end. It also renews the claims.
+ * resets the connection before it is complete (tcp/nat/upkeep.h). It does so only where leases
+ * last: for a new backend, after a change, and now and then for one in use. It also renews claims.
  *
  * MARKS. The program marks each backend that it selects, so the daemon need not look at the others.
  * While there are no flows the daemon dozes, and the first mark wakes it up.
@@ -136,7 +136,8 @@ struct lb_nat_lease {
 	/* For the daemon: like <granted_ns>, for each of lb_nat_backend.source. */
 	__u64 reached_ns[LB_NAT_SOURCES_MAX];
 	__u64 tried_ns; /* for the daemon: when its last handshake of UPKEEP began */
-	__u64 pads[7];
+	__u64 pause_ns; /* ...and how long the next one has to wait */
+	__u64 pads[6];
 };
 
 /* How long the lease <l> lasts; 0: its backend needs none. */

@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from lbtest.nat import BACK, addr, ask, leased, names, nat_rule, says_its_port, serve
+from lbtest.nat import BACK, LISTEN, addr, ask, leased, names, nat_rule, says_its_port, serve
 from lbtest.net import BACKEND, BACKEND_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
 from lbtest.settling import wait_followed
@@ -95,14 +95,18 @@ def test_the_ban_of_a_stranger_ends_no_lease(net, leased, serve, change):
         d.stop()
 
 
-def test_a_handshake_follows_any_other_change(net, leased, serve):
+def test_other_changes_cause_one_handshake_after_a_pause(net, leased, serve):
+    """A backend's firewall may count SYNs, and lock out a host that sends too many."""
     serve(0)
     with net.nft(LB, FIREWALL):
         d = start(leased)
         before = handshakes(net)
-        nft(net, "add rule inet l4e out tcp dport 25 reject")
+        for port in range(25, 30):
+            nft(net, f"add rule inet l4e out tcp dport {port} reject")
+            wait_followed(d.pid)
+        wait_until(lambda: handshakes(net) > before, 45, "a handshake", every=0.5)
         wait_followed(d.pid)
-        assert handshakes(net) > before
+        assert handshakes(net) == before + 1
         assert paths(net, d, 3) == {("nat", "none")}
         d.stop()
 
@@ -145,6 +149,21 @@ def expiring_element(net):
 
 
 @contextlib.contextmanager
+def expiring_translation(net):
+    moved = f"""set old {{ type ipv4_addr; flags timeout; elements = {{ {TO} }} }}
+        chain out {{ type nat hook output priority 0;
+                     tcp dport {BACK} ip daddr != @old dnat ip to {TO}:{BACK + 1}; }}"""
+
+    def forbid():
+        nft(net, f"delete element inet l4e old {{ {TO} }}; "
+                 f"add element inet l4e old {{ {TO} timeout 2s }}")
+        wait_until(lambda: names(ask(net)) == ["0"], 1, "a client earns the lease")
+        time.sleep(2)
+    with net.nft(LB, moved):
+        yield forbid
+
+
+@contextlib.contextmanager
 def legacy_policy(net):
     def iptables(*words):
         run(*net.inside(LB), "iptables-legacy", *words)
@@ -155,17 +174,33 @@ def legacy_policy(net):
         iptables("-F")
 
 
-@pytest.mark.parametrize("firewall", [expiring_element, legacy_policy])
-def test_handshakes_renew_short_leases_where_rules_change_unreported(net, leased, serve, firewall):
+@pytest.mark.parametrize("firewall", [expiring_element, expiring_translation, legacy_policy])
+def test_clients_earn_short_leases_where_rules_change_unreported(net, leased, serve, firewall):
     serve(0)
     with firewall(net) as forbid:
         d = start(leased)
-        ask(net)
-        time.sleep(3 * LEASE)
-        assert paths(net, d, 2) == {("nat", "none")}
+        before = handshakes(net)
+        assert paths(net, d, 1) == {("relay", "lease")}
+        wait_until(lambda: paths(net, d, 1) == {("nat", "none")}, 10, "a client takes the path")
+        time.sleep(2 * LEASE)
+        assert paths(net, d, 1) == {("relay", "lease")}
+        assert handshakes(net) - before == sum(f["carrier"] != "nat" for f in d.flows())
         forbid()
         time.sleep(1.05 * LEASE)
         assert names(ask(net)) != ["0"]
+        d.stop()
+
+
+def test_a_new_helper_for_the_listener_ends_the_leases(net, leased, serve):
+    serve(0)
+    with net.nft(LB, FIREWALL + '''ct helper ftp { type "ftp" protocol tcp; }
+            chain pre { type filter hook prerouting priority 0; }'''):
+        d = start(leased)
+        assert paths(net, d, 1) == {("nat", "none")}
+        nft(net, f'add rule inet l4e pre ip daddr {LB_ADDR[4]} tcp dport {LISTEN} '
+                 'ct helper set "ftp"')
+        wait_followed(d.pid)
+        assert "nat" not in {carrier for carrier, _ in paths(net, d, 1)}
         d.stop()
 
 

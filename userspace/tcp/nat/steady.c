@@ -25,9 +25,8 @@ static void steady_tell_upkeep(struct lb_nat_steady *s)
 	const uint64_t void_ns = __atomic_load_n(&terms->void_ns, __ATOMIC_SEQ_CST);
 	const uint32_t tracked = __atomic_load_n(&terms->tracked, __ATOMIC_SEQ_CST);
 	const uint32_t changes = lb_nat_backends_changes(s->backends);
-	const bool lapses = !s->is_steady && !lb_nat_flows_doze(s->flows);
 
-	if (lapses || void_ns != s->void_ns || changes != s->changes || tracked != s->tracked)
+	if (void_ns != s->void_ns || changes != s->changes || tracked != s->tracked)
 		lb_nat_upkeep_look(s->upkeep);
 	s->void_ns = void_ns;
 	s->changes = changes;
@@ -42,14 +41,16 @@ void lb_nat_steady_check(struct lb_nat_steady *s, const struct lb_firewall *f, u
 	const bool is_steady =
 		!firewall.varies && !lb_cgroup_programs_see_connections(s->cgroup_fd);
 
-	if ((is_steady && !s->is_steady) || (f->generation != s->generation && !reported))
+	lb_nat_upkeep_note_helpers(s->upkeep, firewall.helpers);
+	/* A rule that sets a helper may name a listener's address, which no scope is tested for. */
+	if ((is_steady && !s->is_steady) ||
+	    (f->generation != s->generation && (!reported || firewall.helpers)))
 		lb_nat_void_leases(s->nat);
 	s->generation = f->generation;
 	s->is_steady = is_steady;
 	if (is_steady && f->known)
 		__atomic_store_n(&terms->steady_ns, since_ns, __ATOMIC_SEQ_CST);
 	lb_nat_flows_note_counting(s->flows, firewall.counts);
-	lb_nat_upkeep_note_helpers(s->upkeep, firewall.helpers);
 	steady_tell_upkeep(s);
 }
 

@@ -16,6 +16,7 @@
 #include "backend/source/source.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "host/sysctl.h"
 #include "loop/thread.h"
 #include "tcp/nat/leases.h"
 
@@ -23,15 +24,24 @@
 /* Most backends that are kept ready. Where there are more, those with clients in READY_NS are. */
 #define READY_MAX 1024u
 #define READY_NS  (7200 * SECOND_NS)
-/* A backend is in use for so long after a client. On a steady host it then gets a handshake... */
+/* A backend is in use for so long after a client. It then gets a handshake... */
 #define IN_USE_NS (60 * SECOND_NS)
 /* ...when its lease is this old, because the daemon cannot see every cause of a refusal. */
 #define DISTRUST_NS (60 * SECOND_NS)
+/*
+ * The pause between two handshakes with one backend, which doubles while they follow each other.
+ * Its firewall may count SYNs: `ufw limit` refuses the sixth in 30 seconds, and all that follow.
+ */
+#define PAUSE_MIN_NS (30 * SECOND_NS)
+#define PAUSE_MAX_NS (240 * SECOND_NS)
 /* Time between two rounds without a cause. Every second one renews the claims. */
 #define ROUND_MS     10000u
 #define CLAIM_AGE_NS (15 * SECOND_NS)
-/* Ports that are claimed for all ready backends together. */
-#define CLAIMS_MAX 4096u
+/* Ports that are claimed for all ready backends together, and their share of conntrack's table. */
+#define CLAIMS_MAX   4096
+#define CLAIMS_SHARE 16
+/* Backends that a round visits in one go. An open handshake must not wait for more. */
+#define SLICE 64u
 /* Shorter leases than this are left to the clients. */
 #define LEASE_MIN_NS (SECOND_NS / 10)
 /* Handshakes at once, and in a second after a burst of READY_MAX. */
@@ -63,7 +73,7 @@ struct lb_nat_upkeep {
 	struct lb_timer round;
 	uint32_t at;
 	uint32_t ready, was_ready; /* backends in this round so far, and in the last one */
-	bool hurries;              /* this round has met a lease that ends before ROUND_MS */
+	uint32_t claims_max;       /* of this round */
 	bool again;                /* another round follows at once */
 	uint64_t budget_ns;        /* when the budget of handshakes will be whole again */
 	struct upkeep_handshake handshakes[HANDSHAKES_MAX];
@@ -162,17 +172,22 @@ static struct upkeep_handshake *upkeep_find_slot(struct lb_nat_upkeep *u, uint32
 	return *under_way ? NULL : found;
 }
 
+static void upkeep_note_try(struct lb_nat_lease *lease, uint64_t now_ns)
+{
+	if (lease->tried_ns + 2 * PAUSE_MAX_NS < now_ns)
+		lease->pause_ns = 0;
+	lease->pause_ns = MIN(MAX(2 * lease->pause_ns, PAUSE_MIN_NS), PAUSE_MAX_NS);
+	lease->tried_ns = now_ns;
+}
+
 /* False: the round has to wait for the budget or for a slot. */
 static bool upkeep_shake_hands(struct lb_nat_upkeep *u, uint32_t index, uint64_t now_ns)
 {
 	bool under_way = false;
 	struct upkeep_handshake *h = upkeep_find_slot(u, index, &under_way);
 
-	if (!h) {
-		/* That handshake may be older than the change that has caused this round. */
-		u->hurries |= under_way;
+	if (!h)
 		return under_way;
-	}
 	if (u->budget_ns > now_ns + READY_MAX * HANDSHAKE_NS) {
 		lb_timer_start(u->thread.loop, &u->round, HANDSHAKES_MAX * HANDSHAKE_NS / 1000000);
 		return false;
@@ -180,7 +195,7 @@ static bool upkeep_shake_hands(struct lb_nat_upkeep *u, uint32_t index, uint64_t
 	h->backend = lb_nat_backends_get(u->backends, index);
 	h->index = index;
 	h->source = 0;
-	lb_nat_lease(u->nat, index)->tried_ns = now_ns;
+	upkeep_note_try(lb_nat_lease(u->nat, index), now_ns);
 	if (h->backend)
 		upkeep_go_on(h, true);
 	return true;
@@ -195,22 +210,17 @@ static bool upkeep_is_due(struct lb_nat_upkeep *u, uint32_t index, uint64_t used
 	const struct lb_nat_terms *terms = lb_nat_terms(u->nat);
 	const struct lb_nat_lease *lease = lb_nat_lease(u->nat, index);
 	const uint64_t granted_ns = __atomic_load_n(&lease->granted_ns, __ATOMIC_RELAXED);
-	/* The programs would give the daemon a client after three quarters. */
-	uint64_t age_ns = terms->lease_ns / 10 * 6;
 
-	if (terms->lease_ns < LEASE_MIN_NS)
+	/* A lease that does not last is not worth a SYN. */
+	if (terms->lease_ns < LEASE_MIN_NS || !lb_nat_is_steady(terms, now_ns) ||
+	    lease->tried_ns + lease->pause_ns > now_ns)
 		return false;
 	if (granted_ns <= terms->void_ns)
 		return !__atomic_load_n(&u->helpers, __ATOMIC_RELAXED) &&
 		       lease->tried_ns <=
 			       MAX(terms->void_ns, __atomic_load_n(&u->retry_ns, __ATOMIC_RELAXED));
-	if (!used_ns || used_ns + IN_USE_NS < now_ns)
-		return false;
-	if (lb_nat_is_steady(terms, now_ns))
-		age_ns = MAX(age_ns, DISTRUST_NS);
-	else
-		u->hurries = true;
-	return granted_ns + age_ns < now_ns;
+	return used_ns && used_ns + IN_USE_NS > now_ns &&
+	       granted_ns + MAX(terms->lease_ns, DISTRUST_NS) < now_ns;
 }
 
 /* False: the round has to wait. */
@@ -220,6 +230,7 @@ static bool upkeep_visit(struct lb_nat_upkeep *u, uint32_t index, uint64_t now_n
 	const struct lb_nat_lease *lease = lb_nat_lease(u->nat, index);
 	const uint64_t used_ns = lb_nat_backends_used_ns(u->backends, index);
 	const uint32_t all = lb_nat_backends_count(u->backends);
+	const uint32_t ready = MAX(all > READY_MAX ? u->was_ready : all, 1);
 
 	if ((all > READY_MAX && (!used_ns || used_ns + READY_NS < now_ns)) ||
 	    !lb_nat_backends_is_current(u->backends, index))
@@ -229,33 +240,40 @@ static bool upkeep_visit(struct lb_nat_upkeep *u, uint32_t index, uint64_t now_n
 	    b->out & ~LB_NAT_STANDS_BY)
 		return true;
 	if (lb_nat_terms(u->nat)->tracked && !lease->local)
-		lb_nat_claims_keep(u->claims, index, CLAIM_AGE_NS,
-				   CLAIMS_MAX / MAX(all > READY_MAX ? u->was_ready : all, 1));
+		lb_nat_claims_keep(u->claims, index, CLAIM_AGE_NS, MAX(u->claims_max / ready, 1));
 	if (upkeep_is_due(u, index, used_ns, now_ns) && !upkeep_shake_hands(u, index, now_ns))
 		return false;
 	u->ready++;
 	return true;
 }
 
+static uint32_t upkeep_claims_max(void)
+{
+	const int table = lb_sysctl_number("net/netfilter/nf_conntrack_max", 0);
+
+	return (uint32_t)(table > 0 ? MIN(table / CLAIMS_SHARE, CLAIMS_MAX) : CLAIMS_MAX);
+}
+
 static void upkeep_on_round(struct lb_timer *t)
 {
 	struct lb_nat_upkeep *u = lb_container_of(t, struct lb_nat_upkeep, round);
-	const uint64_t lease_ms = lb_nat_terms(u->nat)->lease_ns / 1000000;
 	const uint64_t now_ns = lb_clock_ns();
+	const uint32_t enough = u->ready + SLICE;
 
+	if (!u->at)
+		u->claims_max = upkeep_claims_max();
 	for (; u->at < lb_nat_backends_used(u->backends) && u->ready < READY_MAX &&
 	       !__atomic_load_n(&lb_nat_config(u->nat)->closed, __ATOMIC_RELAXED);
-	     u->at++)
-		if (!upkeep_visit(u, u->at, now_ns))
+	     u->at++) {
+		if (u->ready == enough)
+			lb_timer_start(u->thread.loop, t, 1);
+		if (u->ready == enough || !upkeep_visit(u, u->at, now_ns))
 			return;
-	if (u->again)
-		lb_timer_start(u->thread.loop, t, 0);
-	else
-		lb_timer_start(u->thread.loop, t,
-			       u->hurries ? MIN(lease_ms / 10, ROUND_MS) : ROUND_MS);
+	}
+	lb_timer_start(u->thread.loop, t, u->again ? 0 : ROUND_MS);
 	u->was_ready = u->ready;
 	u->at = u->ready = 0;
-	u->hurries = u->again = false;
+	u->again = false;
 }
 
 static void upkeep_on_asked(void *arg)
