@@ -88,6 +88,8 @@ def lose_the_first_bytes(s):
     firewall(s, loose=0)
     s.start(accept_proxy_protocol=["0.0.0.0/0"])
     chain(s, BACKEND, "input", "meta l4proto tcp meta length > 500 drop")
+    # Else the backend would not answer a reset for half a second after the probe of a graft.
+    s.run("sysctl -qw net.ipv4.tcp_invalid_ratelimit=0", BACKEND)
     client = s.connect(says=b"PROXY UNKNOWN\r\n" + bytes(600), asks=False)
     wait_until(lambda: s.run("ss -Htn state established", BACKEND), 5, "the backend accepts")
     if s.acceleration == "graft":
@@ -199,7 +201,9 @@ def a_backend_restarts_in_the_handshake_of_a_client_with_one_token(s):
     s.warm()
     s.reload(rate_limit={"connections_per_second": 1})
     s.settle()
-    s.close(s.connect(source=CLIENT_ADDR[4]))  # for a new lease
+    first = s.connect(source=CLIENT_ADDR[4])  # for a new lease, unless the daemon has earned it
+    first.carrier = s.flow_of(first)["carrier"]
+    s.close(first)
     outlive_the_listener(s, BACKEND, returns=True)
 
 

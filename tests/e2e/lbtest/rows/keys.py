@@ -396,6 +396,8 @@ def acl_cut_existing(s):
 
 def limited(s):
     """The burst is served at once, and the rate adds one client a second."""
+    s.settle(0)
+    s.syns.take()  # the daemon's own handshakes
     begin = time.monotonic()
     clients = [s.connect() for _ in range(30)]
     served = [c for c in clients if c.served]
