@@ -97,6 +97,7 @@ static int worker_open_flow_table(struct lb_worker *w, const struct lb_worker_pa
 
 	w->env.carrier.grafts = paths->grafts;
 	w->env.carrier.graft_why = paths->graft_why;
+	w->env.carrier.grafts_come = false;
 	if (!paths->grafts || opts.shard.index >= opts.shard.count)
 		return 0;
 	w->nat = lb_nat_flows_shard(paths->nat_flows, opts.shard, opts.account, worker_admit);
@@ -108,6 +109,11 @@ static int worker_open_flow_table(struct lb_worker *w, const struct lb_worker_pa
 		lb_flow_stores_add(&w->env.limits->stores, lb_flow_table_store(w->env.flow_table),
 				   w->opts.index);
 	return err;
+}
+
+void lb_worker_await_grafts(struct lb_worker *w)
+{
+	w->env.carrier.grafts_come = true;
 }
 
 int lb_worker_open_paths(struct lb_worker *w, const struct lb_worker_paths *paths)

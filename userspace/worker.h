@@ -41,6 +41,8 @@ struct lb_worker_paths {
 
 /* Makes a worker that only relays. 0 or -errno. Free with lb_worker_free(). */
 int lb_worker_new(struct lb_worker **ret, const struct lb_worker_opts *opts);
+/* Lets the flows from before lb_worker_open_paths() be grafted later. Before the worker runs. */
+void lb_worker_await_grafts(struct lb_worker *w);
 /*
  * Lets new flows take the kernel's paths, and adopts those of an earlier daemon. Call it once for
  * each worker, in the order of the indexes, while none runs or all pause. 0 or -errno.

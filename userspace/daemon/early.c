@@ -4,12 +4,34 @@
 
 #include <errno.h>
 
+#include "backend/pool.h"
 #include "base/cleanup.h"
 #include "config/listen.h"
+#include "config/probe.h"
 #include "config/source.h"
+#include "kernel/graft/home.h"
 #include "rule/limits/bandwidth_limit.h"
 #include "service/parts/part.h"
 #include "worker.h"
+
+static bool early_can_bind(const struct lb_addr *addr)
+{
+	LB_AUTO_CLOSE int fd = socket(addr->sa.sa_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
+	const int one = 1;
+
+	return !setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &one, sizeof(one)) &&
+	       !bind(fd, &addr->sa, lb_addr_len(addr));
+}
+
+/* A drain begins with the backends' thread, and has to count the flows of an earlier daemon. */
+static bool early_has_drains(const struct lb_service *s)
+{
+	for (const struct lb_rule *r = s->rules; r < s->rules + s->rules_count; r++)
+		for (uint32_t i = 0; r->pool && i < r->pool->count; i++)
+			if (r->pool->backends[i]->out & LB_BACKEND_DRAINS)
+				return true;
+	return false;
+}
 
 bool lb_early_is_possible(const struct lb_service *s)
 {
@@ -17,11 +39,14 @@ bool lb_early_is_possible(const struct lb_service *s)
 
 	if (lb_service_state(s).role != LB_ROLE_STARTING || s->shares || config->cluster.enabled)
 		return false;
-	/* Health checks begin early too, and these two concern them. */
+	/* The start is going to fail, and would reset the clients. */
+	if (config->metrics_enabled && !early_can_bind(&config->metrics_addr))
+		return false;
+	/* The backends' thread starts early too, and these two concern it. */
 	for (size_t i = 0; i < lb_config_all_count(config); i++)
 		if (lb_config_all_at(config, i)->same_host_bypass)
 			return false;
-	return !lb_config_first_source_client(config) &&
+	return !lb_config_first_source_client(config) && !early_has_drains(s) &&
 	       lb_parts_ask_for(config, LB_CARRIER_SOCKMAP);
 }
 
@@ -35,12 +60,22 @@ static bool early_needs_old_flows(const struct lb_rule_config *c)
 	       c->on_down == LB_ON_DOWN_RESET;
 }
 
-/* An early client stays on `relay`, so a rule that names another path waits for it. */
+/* Health checks begin when the programs are loaded. */
+static bool early_needs_checks(const struct lb_rule_config *c)
+{
+	for (size_t i = 0; i < c->backends_count; i++)
+		if (lb_config_awaits_check(c, &c->backends[i]))
+			return true;
+	return false;
+}
+
+/* An early client begins on `relay`, so a rule that names another path waits for it. */
 static bool early_suits(const struct lb_rule_config *c)
 {
 	return (c->acceleration == LB_ACCELERATION_AUTO ||
 		c->acceleration == LB_ACCELERATION_RELAY) &&
-	       !lb_bandwidth_limit_is_set(&c->bandwidth_limit) && !early_needs_old_flows(c);
+	       !lb_bandwidth_limit_is_set(&c->bandwidth_limit) && !early_needs_old_flows(c) &&
+	       !early_needs_checks(c);
 }
 
 int lb_early_accept(struct lb_pending_listeners *p)
@@ -49,6 +84,10 @@ int lb_early_accept(struct lb_pending_listeners *p)
 	LB_AUTO_FREE bool *waits = calloc(s->rules_count + 1, sizeof(*waits));
 	int err = waits ? 0 : -ENOMEM;
 
+	/* Which ports the grafts of an earlier daemon have is not known yet. */
+	if (lb_parts_ask_for(s->config, LB_CARRIER_GRAFT) && !lb_graft_home_has_filters(s->name))
+		for (uint32_t i = 0; i < s->workers_count; i++)
+			lb_worker_await_grafts(s->workers[i]);
 	for (size_t i = 0; i < s->rules_count && !err; i++)
 		waits[lb_rule_whole(&s->rules[i])->index] |= !early_suits(s->rules[i].config);
 	for (struct lb_pending_listener *l = p->all; l < p->all + p->count && !err; l++)

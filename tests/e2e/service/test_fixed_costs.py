@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from lbtest.nat import LISTEN, TO, addr, ask, leased, names, nat_rule, serve
-from lbtest.net import CLIENT, LB_ADDR
+from lbtest.nat import LISTEN, TO, addr, ask, echoes, leased, names, nat_rule, serve
+from lbtest.net import CLIENT, LB, LB_ADDR
 from lbtest.process import wait_until
 
 
@@ -40,13 +40,15 @@ def test_workers_sleep_without_flows_and_wake_up_for_the_next_one(net, leased, s
     d.stop()
 
 
-def test_a_flow_that_begins_while_the_workers_sleep_meets_its_timeout(net, leased, serve):
+@pytest.mark.parametrize("path", ["nat", "graft"])
+def test_a_flow_that_begins_while_the_workers_sleep_meets_its_timeout(net, daemon, serve, path):
     serve(0)
-    d = leased(nat_rule([addr()], timeouts={"idle_ms": 1000}))
+    d = daemon({"rules": [nat_rule([addr()], acceleration=path, timeouts={"idle_ms": 1000})]})
+    d.start()
     wait_until(lambda: not wakeups_in(d.pid, "worker", 1), 20, "the workers sleep")
     with net.call(CLIENT, socket.create_connection, TO) as client:
         flow, = d.wait_flows(1)
-        assert (flow["carrier"], flow["reason"], client.recv(1)) == ("nat", "idle", b"")
+        assert (flow["carrier"], flow["reason"], client.recv(1)) == (path, "idle", b"")
     d.stop()
 
 
@@ -65,6 +67,36 @@ def test_clients_are_served_while_the_programs_load(net, daemon, serve):
     assert [(f["carrier"], f["why"]) for f in d.wait_flows(1, rule="r")] == [("relay", "changing")]
     assert held == {re.search(r"CapPrm.*", Path(f"/proc/{d.pid}/status").read_text())[0]}
     d.kill()
+
+
+def test_an_early_client_is_grafted_later(net, daemon, serve):
+    serve(0, echoes)
+    d = daemon({"rules": [nat_rule([addr()], acceleration="auto")]})
+    d.spawn()
+
+    def connect():
+        with contextlib.suppress(ConnectionRefusedError):
+            return net.connect(LB_ADDR[4], LISTEN)
+    with wait_until(connect, 20, "a client is accepted", every=0.002) as client:
+        client.sendall(b"a")
+        assert client.recv(1) == b"a" and "graft is in service" not in d.log
+        d.wait_ready()
+        wait_until(lambda: d.metric("l4lb_kernel_flows", carrier="graft"), 10, "the flow is grafted")
+        d.crash()
+        client.sendall(b"b")
+        assert client.recv(1) == b"b"
+    d.start().stop()
+
+
+def test_a_start_that_fails_has_served_nobody(net, daemon, serve):
+    serve(0)
+    with net.call(LB, socket.create_server, ("127.0.0.1", 7999)):
+        d = daemon({"admin": {"metrics": "127.0.0.1:7999"},
+                    "rules": [nat_rule([addr()], acceleration="auto")]})
+        d.spawn()
+        while d.process.alive():
+            assert names(ask(net)) != ["0"]
+        assert "admin.metrics: cannot listen" in d.log
 
 
 def test_early_clients_leave_descriptors_for_the_programs(net, daemon, serve):

@@ -30,6 +30,8 @@
 #define MESSAGE_BYTES (16u * 1024u)        /* a flow with a larger average read counts as bulk */
 /* Silent flows become due for a graft at multiples of this, so a worker wakes once for many. */
 #define GRID_MS 16u
+/* How often a pair looks whether graft has been loaded. */
+#define LOADING_MS 500u
 
 enum lb_reason lb_carrier_reset_reason(unsigned int leg)
 {
@@ -72,7 +74,8 @@ void lb_carrier_init(struct lb_pair *p, struct lb_carrier_env *env,
 		p->why = env->sockmap ? LB_WHY_SHORT : env->sockmap_why;
 	} else {
 		p->why = env->grafts ? LB_WHY_SHORT : env->graft_why;
-		p->graft.state = env->grafts ? LB_PAIR_GRAFT_OPEN : LB_PAIR_GRAFT_OFF;
+		p->graft.state =
+			env->grafts || env->grafts_come ? LB_PAIR_GRAFT_OPEN : LB_PAIR_GRAFT_OFF;
 	}
 }
 
@@ -154,11 +157,24 @@ static void carrier_keep_budget(struct lb_pair *p)
 /* A flow that falls silent before grafts.after_ms makes no event. The timer lets it be grafted. */
 static void carrier_await_graft(struct lb_pair *p)
 {
-	uint64_t ms = p->env->grafts->config.after_ms + 1;
+	uint64_t ms = p->env->grafts ? p->env->grafts->config.after_ms + 1 : LOADING_MS;
 
 	if (ms > GRID_MS)
 		ms += -(lb_loop_now_ms(p->env->loop) + ms) % GRID_MS;
 	lb_timer_start(p->env->loop, &p->poll, ms);
+}
+
+bool lb_carrier_has_grafts(struct lb_pair *p)
+{
+	if (p->env->grafts && p->why != LB_WHY_CHANGING)
+		return true;
+	if (p->env->grafts)
+		p->why = LB_WHY_SHORT;
+	else if (!p->env->grafts_come)
+		lb_carrier_keep_off(p, LB_CARRIER_GRAFT, p->env->graft_why ?: LB_WHY_NOT_OPENED);
+	if (p->graft.state == LB_PAIR_GRAFT_OPEN)
+		carrier_await_graft(p);
+	return p->env->grafts;
 }
 
 void lb_carrier_resume(struct lb_pair *p)

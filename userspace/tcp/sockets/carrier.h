@@ -95,6 +95,7 @@ struct lb_carrier_env {
 	enum lb_why sockmap_why;           /* why <sockmap> is NULL */
 	struct lb_grafts *grafts;          /* shared by all workers; NULL: graft is not available */
 	enum lb_why graft_why;             /* why <grafts> is NULL */
+	bool grafts_come;                  /* it is loading, and new pairs prepare for it */
 	uint32_t worker;
 	struct lb_pipe_pool pipes;
 	char *scratch;                  /* LB_SCRATCH_BYTES; holds nothing between calls */
@@ -393,6 +394,8 @@ void lb_carrier_retry_graft(struct lb_pair *p);
 
 /* Whether the pair is not grafted only because that does not pay, or not yet. */
 bool lb_carrier_shuns_graft(const struct lb_pair *p);
+/* False for a pair that began before graft was loaded, until it is. The pair's timer then runs. */
+bool lb_carrier_has_grafts(struct lb_pair *p);
 /* Grafts such a pair soon, even if that slows it down. It must be on relay. */
 void lb_carrier_demand_graft(struct lb_pair *p);
 

@@ -414,7 +414,7 @@ bool lb_graft_consider(struct lb_pair *p)
 {
 	enum lb_why why;
 
-	if (p->graft.state == LB_PAIR_GRAFT_OFF)
+	if (p->graft.state == LB_PAIR_GRAFT_OFF || !lb_carrier_has_grafts(p))
 		return false;
 	if (watch_is_ending(p)) {
 		/* Urgent data looks like that too, until relay has read past it. */
