@@ -3,6 +3,7 @@
 A reload leaves unchanged rules alone, and still looks at what their text does not tell. The tests
 count calls of the daemon, and measure no time.
 """
+import contextlib
 import ctypes
 import json
 import os
@@ -91,7 +92,10 @@ def test_unchanged_files_are_not_parsed_and_their_rules_not_read(daemon, net, fo
 
 def list_maps(d):
     """The ids of the maps of access lists that the daemon has open."""
-    infos = (p.read_text() for p in Path(f"/proc/{d.pid}/fdinfo").iterdir())
+    infos = []
+    for path in Path(f"/proc/{d.pid}/fdinfo").iterdir():
+        with contextlib.suppress(FileNotFoundError):  # it has been closed meanwhile
+            infos.append(path.read_text())
     return {re.search(r"map_id:\s+(\d+)", i)[1] for i in infos if "map_flags:\t0x1400\n" in i}
 
 

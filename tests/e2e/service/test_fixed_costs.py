@@ -81,7 +81,7 @@ def test_an_early_client_is_grafted_later(net, daemon, serve):
         client.sendall(b"a")
         assert client.recv(1) == b"a" and "graft is in service" not in d.log
         d.wait_ready()
-        wait_until(lambda: d.metric("l4lb_kernel_flows", carrier="graft"), 10, "the flow is grafted")
+        wait_until(lambda: d.metric("l4lb_kernel_flows", carrier="graft"), 10, "a graft")
         d.crash()
         client.sendall(b"b")
         assert client.recv(1) == b"b"
