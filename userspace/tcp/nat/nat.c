@@ -286,8 +286,9 @@ static void nat_on_host_timer(struct lb_timer *t)
 	struct lb_nat_service *n = lb_container_of(t, struct lb_nat_service, check);
 
 	pthread_mutex_lock(&n->lock);
-	/* Without flows, only changes that the kernel has reported are worth the time. */
-	if (n->open && (n->rerouted || n->obstacle || !lb_nat_flows_doze(n->env->flows))) {
+	/* Without flows, only what the kernel or a graft has reported is worth the time. */
+	if (n->open && (n->rerouted || n->obstacle || !lb_nat_flows_doze(n->env->flows) ||
+			nat_loses_packets(n))) {
 		nat_follow_host(n, RENEW_MAX);
 		nat_log_shortage(n);
 	}
