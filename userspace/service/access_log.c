@@ -7,16 +7,19 @@
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "service/internal.h"
+#include "service/parts/part.h"
 #include "tcp/table/shard.h"
 #include "worker.h"
 
 static struct lb_access_log_opts log_opts_of(const struct lb_service *s,
 					     const struct lb_config *config)
 {
+	const bool bursts = s->grafts || (lb_service_may_graft(s) && lb_parts_want_graft(config));
+
 	return (struct lb_access_log_opts){
 		.path = config->access_log.path,
 		.facility = config->access_log.facility,
-		.bursts = lb_service_may_graft(s) ? lb_shards_for(s->workers_count) : 0,
+		.bursts = bursts ? lb_shards_for(s->workers_count) : 0,
 		.workers = s->workers_count,
 	};
 }

@@ -13,7 +13,7 @@
 #include "worker.h"
 
 /* A node with shared addresses may inherit flows, whatever its own rules use. */
-static bool graft_part_is_wanted(const struct lb_config *config)
+bool lb_parts_want_graft(const struct lb_config *config)
 {
 	return lb_parts_ask_for(config, LB_CARRIER_GRAFT) ||
 	       lb_service_udp_asks_for_graft(config) || lb_config_shares_addresses(config);
@@ -52,7 +52,7 @@ static void graft_part_open_table(struct lb_service *s, struct lb_opening *o)
 	const struct lb_graft_table_opts opts = {
 		.instance = s->name,
 		.entries = s->config->graft.max_flows,
-		.create = graft_part_is_wanted(s->config),
+		.create = lb_parts_want_graft(s->config),
 		.beside = o->takeover,
 		.root_fd = o->pins_root_fd,
 		.dir_fd = o->pins_fd,
@@ -78,7 +78,7 @@ static void graft_part_log_missing(const struct lb_service *s)
 	const struct lb_graft_table_report *graft = &s->graft_report;
 	const struct lb_sockmap_tables_report *sockmap = &s->sockmap_report;
 	bool no_sockmap = lb_parts_ask_for(s->config, LB_CARRIER_SOCKMAP) && !s->sockmap;
-	bool no_graft = graft_part_is_wanted(s->config) && !s->graft_table;
+	bool no_graft = lb_parts_want_graft(s->config) && !s->graft_table;
 	bool both = no_sockmap && no_graft;
 
 	if (both && graft->why == sockmap->why)

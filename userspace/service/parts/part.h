@@ -125,5 +125,7 @@ uint64_t lb_parcel_number(const json_t *j);
 
 /* Whether a TCP rule asks for <path>. */
 bool lb_parts_ask_for(const struct lb_config *config, enum lb_carrier_id path);
+/* Whether anything in <config> needs the tables of grafts. */
+bool lb_parts_want_graft(const struct lb_config *config);
 
 #endif
