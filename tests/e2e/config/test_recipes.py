@@ -528,7 +528,7 @@ rules:
     page.load(configuration)
     page.wait_said("lbctl backends", "web2 +down")
     assert page.get()
-    page.wait_logged(" carrier=relay why=lease ")
+    page.wait_logged(" rule=web ")
     client = page.connect()
     assert fetch(client)
     assert page.is_silent_to(SUSPECT)
