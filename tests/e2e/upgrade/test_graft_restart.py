@@ -141,14 +141,17 @@ def test_a_kill_during_grafting_leaves_no_peer_waiting(net, folder, started):
     count = 20 if SAN else 120
     plan = {"count": count, "send": 20000, "recv": 20000, "chunk": 100, "pause_every": 100,
             "pause_ms": 10 * PATIENCE, "quiet_ms": 15000 * PATIENCE, "expect": "any", "patient": 1}
+
+    def are_grafting():
+        carriers = [f["carrier"] for f in d.live_flows()]
+        return len(carriers) >= count and carriers.count("graft") >= count / 2
     for seed in range(1, 4):
         peers = [peer.server(net, folder, BACKEND, host="10.81.1.2", port=port_of("bulk", 7910),
                              seed=seed << 32, **plan),
                  peer.client(net, folder, CLIENT, host="10.81.0.1", port=port_of("bulk"),
                              seed=seed << 32, **plan)]
         try:
-            wait_until(lambda: count / 2 <= sum(f["carrier"] == "graft" for f in d.live_flows()),
-                       10, "half of the flows are grafts, many of them with sockets", 0.002)
+            wait_until(are_grafting, 10, "half of the flows are grafts, many with sockets", 0.002)
             d.crash()
             d.start()
             for report in [p.result() for p in peers]:
