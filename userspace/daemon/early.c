@@ -10,6 +10,8 @@
 #include "config/probe.h"
 #include "config/source.h"
 #include "kernel/graft/home.h"
+#include "kernel/pin.h"
+#include "kernel/pin_service.h"
 #include "rule/limits/bandwidth_limit.h"
 #include "service/parts/part.h"
 #include "worker.h"
@@ -78,14 +80,23 @@ static bool early_suits(const struct lb_rule_config *c)
 	       !early_needs_checks(c);
 }
 
+/* Which ports the grafts of an earlier daemon have is not known yet. */
+static bool early_may_take_ports(const struct lb_service *s)
+{
+	char name[LB_PIN_NAME_MAX];
+
+	return lb_parts_ask_for(s->config, LB_CARRIER_GRAFT) && !lb_pin_name(s->name, name) &&
+	       !lb_pin_service_has(s->name, true) && !lb_pin_service_has(s->name, false) &&
+	       !lb_graft_home_has_filters(name);
+}
+
 int lb_early_accept(struct lb_pending_listeners *p)
 {
 	const struct lb_service *s = p->s;
 	LB_AUTO_FREE bool *waits = calloc(s->rules_count + 1, sizeof(*waits));
 	int err = waits ? 0 : -ENOMEM;
 
-	/* Which ports the grafts of an earlier daemon have is not known yet. */
-	if (lb_parts_ask_for(s->config, LB_CARRIER_GRAFT) && !lb_graft_home_has_filters(s->name))
+	if (early_may_take_ports(s))
 		for (uint32_t i = 0; i < s->workers_count; i++)
 			lb_worker_await_grafts(s->workers[i]);
 	for (size_t i = 0; i < s->rules_count && !err; i++)

@@ -72,20 +72,28 @@ def test_clients_are_served_while_the_programs_load(net, daemon, serve):
 def test_an_early_client_is_grafted_later(net, daemon, serve):
     serve(0, echoes)
     d = daemon({"rules": [nat_rule([addr()], acceleration="auto")]})
-    d.spawn()
 
     def connect():
         with contextlib.suppress(ConnectionRefusedError):
             return net.connect(LB_ADDR[4], LISTEN)
-    with wait_until(connect, 20, "a client is accepted", every=0.002) as client:
+
+    def early_client():
+        d.spawn()
+        client = wait_until(connect, 20, "a client is accepted", every=0.002)
         client.sendall(b"a")
         assert client.recv(1) == b"a" and "graft is in service" not in d.log
         d.wait_ready()
+        return client
+    with early_client() as client:
         wait_until(lambda: d.metric("l4lb_kernel_flows", carrier="graft"), 10, "a graft")
         d.crash()
         client.sendall(b"b")
         assert client.recv(1) == b"b"
-    d.start().stop()
+        # The next daemon does not know that flow's port yet, so it takes no port for grafts.
+        with early_client():
+            time.sleep(2)
+            assert sorted(f["carrier"] for f in d.live_flows()) == ["graft", "relay"]
+    d.stop()
 
 
 def test_a_start_that_fails_has_served_nobody(net, daemon, serve):
