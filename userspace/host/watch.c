@@ -53,6 +53,10 @@ static bool watch_parse_link(const struct nlmsghdr *n, struct lb_change *c)
 	 */
 	c->removed = n->nlmsg_type == RTM_DELLINK && m->ifi_family != AF_BRIDGE;
 	c->ifindex = c->removed ? (uint32_t)m->ifi_index : 0;
+	/* Messages about addresses begin with the family too. Each new link gets one of IPv6. */
+	if ((n->nlmsg_type == RTM_NEWADDR || n->nlmsg_type == RTM_DELADDR) &&
+	    m->ifi_family == AF_INET6)
+		c->scope.family = AF_INET6;
 	return true;
 }
 

@@ -12,7 +12,7 @@ import pytest
 from lbtest.nat import BACK, LISTEN, addr, ask, leased, names, nat_rule, says_its_port, serve
 from lbtest.net import BACKEND, BACKEND_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
-from lbtest.settling import wait_followed
+from lbtest.settling import ROUTES_SETTLE, wait_followed
 
 LEASE = 1.0 * PATIENCE
 TO = BACKEND_ADDR[4]
@@ -93,6 +93,18 @@ def test_the_ban_of_a_stranger_ends_no_lease(net, leased, serve, change):
         assert paths(net, d, 3) == {("nat", "none")}
         assert handshakes(net) == before
         d.stop()
+
+
+@pytest.mark.parametrize("change", ["route add 192.0.2.0/24 dev lb0",
+                                    "address add 2001:db8::1/64 dev lb1 nodad"])
+def test_routes_and_addresses_for_strangers_end_no_lease(net, leased, serve, change):
+    serve(0)
+    d = start(leased)
+    net.ip(LB, change)
+    wait_followed(d.pid, ROUTES_SETTLE)
+    assert paths(net, d, 1) == {("nat", "none")}
+    net.ip(LB, change.replace("add ", "del "))
+    d.stop()
 
 
 def test_other_changes_cause_one_handshake_after_a_pause(net, leased, serve):

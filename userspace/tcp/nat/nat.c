@@ -72,6 +72,7 @@ struct lb_nat_service {
 	struct lb_timer check;
 	struct lb_timer unreported; /* looks at what the kernel does not report, such as sysctls */
 	bool rerouted;              /* routes or addresses have changed since the last check */
+	bool backends_rerouted;     /* ...and that may concern a backend */
 	uint64_t moved_ns;          /* lb_sources_moved_ns() at the last change of routes */
 };
 
@@ -292,11 +293,11 @@ static void nat_on_host_timer(struct lb_timer *t)
 		nat_follow_host(n, RENEW_MAX);
 		nat_log_shortage(n);
 	}
-	if (n->rerouted) {
+	if (n->backends_rerouted) {
 		lb_nat_void_leases(n->nat);
 		lb_nat_upkeep_look(n->steady.upkeep);
 	}
-	n->rerouted = false;
+	n->rerouted = n->backends_rerouted = false;
 	pthread_mutex_unlock(&n->lock);
 	lb_timer_start(n->thread.loop, t, CHECK_MS);
 }
@@ -341,6 +342,8 @@ static void nat_on_changes(struct lb_host_subscriber *s, unsigned int subjects)
 	if (!(subjects & LB_CHANGE_ROUTING))
 		return;
 	n->rerouted = true;
+	n->backends_rerouted |=
+		moved || lb_nat_backends_have_address_in(n->steady.backends, &s->scope);
 	n->moved_ns = moved_ns;
 	/*
 	 * No client may be answered in plain text against a new policy, or by a dead gateway. Nor
