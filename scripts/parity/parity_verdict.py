@@ -22,6 +22,7 @@ WORDS = {**VALUES, "who": ("client", "bystander"), "traffic": (ARRIVAL, *TRAFFIC
 GRACE_SECONDS = {"crash": 1, "backend-restarts": 1, "backend-vanishes": 1, "rollback": 2, "stop": 2}
 # After a flush of conntrack, ufw drops the answer to the one request that is under way.
 FLUSH_SECONDS = 0.1
+FIRST_TIMEOUT_SECONDS = 0.5  # TCP_RTO_MIN, and what the kernel's coarse timers add
 LAST_ARRIVALS = 15  # show how the bystanders are served in the end
 LEAST_ARRIVALS = 3  # fewer may all be those that renew a lease
 
@@ -73,8 +74,11 @@ def check_control(theirs: Observed) -> None:
 
 
 def is_late(ours: float, theirs: float, slack: float) -> bool:
-    """TCP doubles its timer, so one more retransmission can double a wait by chance."""
-    return ours > theirs + max(slack, theirs)
+    """
+    Chance can cost one more retransmission. TCP doubles its timer, so that takes as long as all
+    before it and the first timeout together: a wait of 3.1 s becomes one of 6.6 s.
+    """
+    return ours > theirs + max(slack, theirs + FIRST_TIMEOUT_SECONDS)
 
 
 def compare_lasting(who: str, ours: list[Noticed], theirs: list[Noticed],

@@ -45,7 +45,7 @@ def test_a_connection_may_not_end_worse(ours, theirs, found):
 
 
 @pytest.mark.parametrize("ours, theirs, found", [(3.5, 0, ["late"]), (2, 0, []), (12, 6.2, []),
-                                                 (13, 6.2, ["late"])])
+                                                 (13, 6.2, ["late"]), (6.6, 3.1, [])])
 def test_a_wait_may_be_one_retransmission_longer(ours, theirs, found):
     assert harms(observed(wait=ours), observed(wait=theirs)) == found
 
