@@ -4,17 +4,25 @@
 
 void lb_doze_begin(struct lb_doze *d, struct lb_loop *loop, struct lb_timer *timer)
 {
-	if (!d->loop)
-		*d = (struct lb_doze){loop, timer};
+	/* Other threads may be reading it. */
+	if (d->loop != loop)
+		d->loop = loop;
+	d->timer = timer;
 	lb_timer_start(loop, timer, LB_DOZE_MS);
 	__atomic_store_n(&d->dozes, true, __ATOMIC_SEQ_CST);
+}
+
+void lb_doze_end(struct lb_doze *d)
+{
+	__atomic_store_n(&d->dozes, false, __ATOMIC_SEQ_CST);
+	d->timer = NULL;
 }
 
 static void doze_on_wake(void *arg)
 {
 	struct lb_doze *d = arg;
 
-	if (d->timer->armed)
+	if (d->timer)
 		lb_timer_start(d->loop, d->timer, 0);
 }
 

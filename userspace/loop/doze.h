@@ -24,7 +24,9 @@ struct lb_doze {
 
 /* Starts <timer> for LB_DOZE_MS. In the thread of <loop>. */
 void lb_doze_begin(struct lb_doze *d, struct lb_loop *loop, struct lb_timer *timer);
-/* Lets a dozing timer fire at once, unless it has been stopped. Any thread. */
+/* Forgets the timer, which may then be freed. Where lb_doze_begin() may be called. */
+void lb_doze_end(struct lb_doze *d);
+/* Lets a dozing timer fire at once. Any thread. */
 void lb_doze_wake(struct lb_doze *d);
 
 #endif

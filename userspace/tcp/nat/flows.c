@@ -368,6 +368,7 @@ void lb_nat_shard_stop(struct lb_nat_shard *s)
 	if (!s || !s->table)
 		return;
 	(void)nat_count_running(s->flows, -1);
+	lb_doze_end(&s->doze);
 	lb_timer_stop(s->account->loop, &s->look);
 	lb_nat_ring_stop(s);
 	s->table = NULL;

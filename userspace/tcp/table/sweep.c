@@ -453,6 +453,7 @@ int lb_flow_table_start_sweep(struct lb_flow_table *ft)
 
 void lb_flow_table_stop_sweep(struct lb_flow_table *ft)
 {
+	lb_doze_end(&ft->grafts->sweeps[ft->opts.shard.index]);
 	lb_timer_stop(ft->loop, &ft->sweep);
 	lb_timer_stop(ft->loop, &ft->filters_later);
 	lb_host_unsubscribe(lb_graft_table_host(ft->grafts->table), &ft->changes);
