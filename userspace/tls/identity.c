@@ -138,6 +138,7 @@ static EVP_PKEY *identity_read_usual_key(const struct lb_tls_pem *pem, const X50
 	struct key_form form = {0};
 	const unsigned char *at;
 	struct decoder *d;
+	size_t left;
 
 	if (!type || !identity_read_block(&b, pem, PEM_STRING_EVP_PKEY))
 		return NULL;
@@ -147,7 +148,8 @@ static EVP_PKEY *identity_read_usual_key(const struct lb_tls_pem *pem, const X50
 	if (!d)
 		return NULL;
 	at = b.der;
-	(void)OSSL_DECODER_from_data(d->ctx, &at, &(size_t){(size_t)b.size});
+	left = (size_t)b.size;
+	(void)OSSL_DECODER_from_data(d->ctx, &at, &left);
 	return LB_TAKE_PTR(d->key);
 }
 
