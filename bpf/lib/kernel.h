@@ -46,14 +46,36 @@ struct inet_hashinfo {
 	unsigned int lhash2_mask;
 };
 
+struct nf_hook_ops {
+	void *priv;
+	enum nf_hook_ops_type { NF_HOOK_OP_UNDEFINED } hook_ops_type : 8;
+	int priority;
+};
+
+struct nf_hook_entries { /* the functions at one hook of netfilter */
+	__u16 num_hook_entries;
+	struct nf_hook_entry {
+		void *priv;
+	} hooks[];
+};
+
 struct net {
 	__u32 hash_mix;
+	struct {
+		struct nf_hook_entries *hooks_ipv4[5], *hooks_ipv6[5];
+	} nf;
 	struct {
 		struct {
 			struct inet_hashinfo *hashinfo;
 		} tcp_death_row;
 		struct udp_table *udp_table;
 	} ipv4;
+};
+
+struct task_struct {
+	struct nsproxy {
+		struct net *net_ns;
+	} * nsproxy;
 };
 
 struct sock_common {
@@ -141,6 +163,9 @@ enum {
 /* include/net/sock.h */
 #define LB_RCV_SHUTDOWN  1
 #define LB_SEND_SHUTDOWN 2
+/* include/linux/netfilter.h */
+#define LB_NF_HOOK_OP_NF_TABLES 1
+#define LB_NF_HOOK_OP_BPF       2
 /* include/uapi/linux/if.h */
 #define LB_IFF_LOOPBACK (1 << 3)
 

@@ -15,13 +15,40 @@
 #include <linux/netfilter_ipv4/ip_tables.h>
 #include <linux/netfilter_ipv6/ip6_tables.h>
 
+#include <lb/legacy_tables.h>
+
 #include "base/cleanup.h"
 #include "host/sysctl.h"
 
 #define PATH_BYTES   64
 #define LEGACY_ALIGN _Alignof(struct ipt_entry)
 
-static const char *const legacy_tables[] = {"filter", "nat", "mangle", "raw", "security"};
+static const char *const legacy_tables[LB_LEGACY_TABLES] = {
+	[LB_LEGACY_FILTER] = "filter",     [LB_LEGACY_NAT] = "nat",
+	[LB_LEGACY_MANGLE] = "mangle",     [LB_LEGACY_RAW] = "raw",
+	[LB_LEGACY_SECURITY] = "security",
+};
+
+static int (*legacy_lister)(void);
+
+void lb_iptables_set_lister(int (*list)(void))
+{
+	__atomic_store_n(&legacy_lister, list, __ATOMIC_RELEASE);
+}
+
+/* Like legacy_list(), from the lister. */
+static int legacy_ask_lister(bool ipv6, char names[PATH_BYTES])
+{
+	int (*list)(void) = __atomic_load_n(&legacy_lister, __ATOMIC_ACQUIRE);
+	const int bits = list ? list() : -EACCES;
+
+	if (bits < 0)
+		return -EACCES;
+	for (int i = 0; i < LB_LEGACY_TABLES; i++)
+		if (bits >> (ipv6 * LB_LEGACY_TABLES + i) & 1)
+			names = stpcpy(stpcpy(names, legacy_tables[i]), "\n");
+	return 0;
+}
 
 /* Reads the list of tables of <ip>. Returns 0 or -errno. */
 static int legacy_list(const char *ip, char names[PATH_BYTES])
@@ -32,14 +59,21 @@ static int legacy_list(const char *ip, char names[PATH_BYTES])
 	snprintf(path, sizeof(path), "/proc/net/%s_tables_names", ip);
 	fd = open(path, O_RDONLY | O_CLOEXEC);
 	if (fd < 0)
-		return -errno;
+		return errno == EACCES ? legacy_ask_lister(!strcmp(ip, "ip6"), names) : -errno;
 	(void)lb_sysctl_read_text(fd, names, PATH_BYTES);
 	return 0;
 }
 
+bool lb_iptables_are_hidden(void)
+{
+	char names[PATH_BYTES];
+
+	return legacy_list("ip", names) == -EACCES || legacy_list("ip6", names) == -EACCES;
+}
+
 /*
- * <ip> is "ip" or "ip6". Only root can read the list of tables. Others get the answer <built_in>
- * for a table that is no module.
+ * <ip> is "ip" or "ip6". Where the tables are hidden, the answer for one that is no module is
+ * <built_in>.
  */
 static bool legacy_exists(const char *ip, const char *table, bool built_in)
 {

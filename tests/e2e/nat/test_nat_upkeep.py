@@ -9,10 +9,11 @@ import time
 
 import pytest
 
+from lbtest import shipped
 from lbtest.nat import BACK, LISTEN, addr, ask, leased, names, nat_rule, says_its_port, serve
 from lbtest.net import BACKEND, BACKEND_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
-from lbtest.settling import ROUTES_SETTLE, wait_followed
+from lbtest.settling import ROUTES_SETTLE, skip_address_detection, wait_followed
 
 LEASE = 1.0 * PATIENCE
 TO = BACKEND_ADDR[4]
@@ -63,6 +64,22 @@ def test_the_first_client_of_each_backend_takes_the_path(net, leased, serve):
         assert paths(net, d, 20) == {("nat", "none")}
         assert len(accepted) == 20
         d.stop()
+
+
+def test_leases_last_for_the_services_user_too(net, daemon, folder, serve):
+    """That user may not read which tables legacy iptables has."""
+    serve(0)
+    d = daemon({"rules": [nat_rule([addr(0)])]}, wrap=shipped.AS_USER)
+    shipped.let_in(d, folder)
+    skip_address_detection(net)
+    with net.nft(LB, FIREWALL), d:
+        wait_followed(d.pid)
+        time.sleep(1.2)
+        assert paths(net, d, 1) == {("nat", "none")}
+        with legacy_policy(net) as forbid:
+            forbid()
+            time.sleep(1.05)
+            assert names(ask(net)) != ["0"]
 
 
 def test_leases_and_claims_outlast_a_long_pause_without_handshakes(net, leased, serve):
@@ -200,6 +217,7 @@ def test_clients_earn_short_leases_where_rules_change_unreported(net, leased, se
         forbid()
         time.sleep(1.05 * LEASE)
         assert names(ask(net)) != ["0"]
+        assert d.log.count("leases are short") == 1
         d.stop()
 
 

@@ -5,6 +5,7 @@
 
 #include "config/shared.h"
 #include "host/host.h"
+#include "kernel/legacy_tables.h"
 #include "kernel/port_range.h"
 #include "service/graft_ports.h"
 #include "service/parts/part.h"
@@ -99,6 +100,8 @@ static void graft_part_log_missing(const struct lb_service *s)
 
 static int graft_part_open(struct lb_service *s, struct lb_opening *o)
 {
+	if (lb_parts_want_graft(s->config))
+		lb_legacy_tables_open();
 	graft_part_open_table(s, o);
 	lb_graft_ports_share(s->ports);
 	if (s->graft_report.lost) {
