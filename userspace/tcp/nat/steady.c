@@ -5,6 +5,7 @@
 #include <sys/param.h>
 
 #include "base/cleanup.h"
+#include "base/log.h"
 #include "host/cgroup.h"
 #include "kernel/cgroup_programs.h"
 
@@ -33,14 +34,31 @@ static void steady_tell_upkeep(struct lb_nat_steady *s)
 	s->tracked = tracked;
 }
 
+/* Short leases cost CPU time, and only this line tells the administrator of their cause. */
+static void steady_log(struct lb_nat_steady *s, const char *cause)
+{
+	if (cause && cause != s->cause)
+		lb_info("nat: leases are short, so quiet backends are served by the daemon: %s "
+			"(docs/forwarding.md)",
+			cause);
+	else if (!cause && s->cause)
+		lb_info("nat: leases last again");
+	s->cause = cause;
+}
+
 void lb_nat_steady_check(struct lb_nat_steady *s, const struct lb_firewall *f, uint64_t since_ns,
 			 bool reported)
 {
 	struct lb_nat_terms *terms = lb_nat_terms(s->nat);
 	const struct lb_firewall_steadiness firewall = lb_firewall_steadiness(f);
-	const bool is_steady =
-		!firewall.varies && !lb_cgroup_programs_see_connections(s->cgroup_fd);
+	const char *cause = firewall.varies ? "the firewall's rules can change unreported" : NULL;
+	bool is_steady;
 
+	if (!cause && lb_cgroup_programs_see_connections(s->cgroup_fd))
+		cause = "a BPF program of its control group sees its connections";
+	is_steady = !cause;
+	if (f->known && terms->lease_ns && lb_nat_backends_used(s->backends))
+		steady_log(s, cause);
 	lb_nat_upkeep_note_helpers(s->upkeep, firewall.helpers);
 	/* A rule that sets a helper may name a listener's address, which no scope is tested for. */
 	if ((is_steady && !s->is_steady) ||

@@ -21,6 +21,7 @@ struct lb_nat_steady {
 	struct lb_nat_upkeep *upkeep;
 	int cgroup_fd;       /* owned */
 	bool is_steady;      /* at the last check */
+	const char *cause;   /* why it is not, as last logged */
 	uint32_t generation; /* of nftables, whose changes are reported or have ended the leases */
 	/* What the upkeep was last told of. */
 	uint64_t void_ns;
