@@ -11,10 +11,9 @@
 
 #include "base/cleanup.h"
 
-#define NOBODY UINT32_MAX
-
+/* A slot that was never used is zero, so that its page costs no memory. */
 struct slot {
-	uint32_t worker; /* atomic; NOBODY: the slot is free */
+	uint32_t owner; /* atomic: the worker plus 1; 0: the slot is free */
 	struct lb_pair *pair;
 };
 
@@ -23,8 +22,9 @@ struct lb_sockmap_slots {
 	struct slot *slots;
 	pthread_mutex_t lock;
 	/* <lock> protects the free slots. */
-	uint32_t free_count; /* atomic: reports read it without the lock */
-	uint32_t *free;      /* a stack of slot numbers */
+	uint32_t used;       /* atomic: reports read it without the lock */
+	uint32_t free_count; /* the slots from <used> + <free_count> on were never taken */
+	uint32_t *free;      /* a stack of the slots that were given back */
 };
 
 int lb_sockmap_slots_new(struct lb_sockmap_slots **ret, uint32_t count)
@@ -39,15 +39,7 @@ int lb_sockmap_slots_new(struct lb_sockmap_slots **ret, uint32_t count)
 	s->slots = calloc(count + 1, sizeof(*s->slots));
 	if (!s->free || !s->slots)
 		return -ENOMEM;
-	s->count = s->free_count = count;
-	/*
-	 * Low numbers are taken first, so that the used part of the kernel's tables stays compact
-	 * in dumps.
-	 */
-	for (uint32_t i = 0; i < count; i++) {
-		s->free[i] = count - 1 - i;
-		s->slots[i].worker = NOBODY;
-	}
+	s->count = count;
 	*ret = LB_TAKE_PTR(s);
 	return 0;
 }
@@ -68,18 +60,18 @@ void lb_sockmap_slots_free(struct lb_sockmap_slots **ps)
 int lb_sockmap_slots_take(struct lb_sockmap_slots *s, uint32_t worker, struct lb_pair *p,
 			  uint32_t *index)
 {
-	uint32_t number = NOBODY;
+	uint32_t number;
 
 	pthread_mutex_lock(&s->lock);
-	if (s->free_count) {
-		number = s->free[s->free_count - 1];
-		__atomic_store_n(&s->free_count, s->free_count - 1, __ATOMIC_RELAXED);
-	}
+	/* New numbers come last, so that the used part of the kernel's tables stays compact. */
+	number = s->free_count ? s->free[--s->free_count] : s->used;
+	if (number < s->count)
+		__atomic_store_n(&s->used, s->used + 1, __ATOMIC_RELAXED);
 	pthread_mutex_unlock(&s->lock);
-	if (number == NOBODY)
+	if (number == s->count)
 		return -ENOSPC;
 	s->slots[number].pair = p;
-	__atomic_store_n(&s->slots[number].worker, worker, __ATOMIC_RELAXED);
+	__atomic_store_n(&s->slots[number].owner, worker + 1, __ATOMIC_RELAXED);
 	*index = number * 2;
 	return 0;
 }
@@ -89,16 +81,16 @@ void lb_sockmap_slots_put(struct lb_sockmap_slots *s, uint32_t index)
 	uint32_t number = index / 2;
 
 	s->slots[number].pair = NULL;
-	__atomic_store_n(&s->slots[number].worker, NOBODY, __ATOMIC_RELAXED);
+	__atomic_store_n(&s->slots[number].owner, 0, __ATOMIC_RELAXED);
 	pthread_mutex_lock(&s->lock);
-	s->free[s->free_count] = number;
-	__atomic_store_n(&s->free_count, s->free_count + 1, __ATOMIC_RELAXED);
+	s->free[s->free_count++] = number;
+	__atomic_store_n(&s->used, s->used - 1, __ATOMIC_RELAXED);
 	pthread_mutex_unlock(&s->lock);
 }
 
 uint32_t lb_sockmap_slots_used(const struct lb_sockmap_slots *s)
 {
-	return s->count - __atomic_load_n(&s->free_count, __ATOMIC_RELAXED);
+	return __atomic_load_n(&s->used, __ATOMIC_RELAXED);
 }
 
 uint32_t lb_sockmap_slots_count(const struct lb_sockmap_slots *s)
@@ -112,7 +104,7 @@ struct lb_pair *lb_sockmap_slots_pair(const struct lb_sockmap_slots *s, uint32_t
 	uint32_t number = index / 2;
 
 	if (number >= s->count ||
-	    __atomic_load_n(&s->slots[number].worker, __ATOMIC_RELAXED) != worker)
+	    __atomic_load_n(&s->slots[number].owner, __ATOMIC_RELAXED) != worker + 1)
 		return NULL;
 	return s->slots[number].pair;
 }
