@@ -67,6 +67,9 @@ static bool watch_parse_route(const struct nlmsghdr *n, struct lb_change *c)
 	if (n->nlmsg_type == RTM_NEWROUTE || n->nlmsg_type == RTM_DELROUTE) {
 		lb_route_message_parse(n, &m);
 		c->scope = m.to;
+		/* Like an address, a local route may be the source for any peer. */
+		if (m.header.rtm_type == RTN_LOCAL)
+			c->scope = (struct lb_scope){.family = m.to.family};
 	}
 	return true;
 }

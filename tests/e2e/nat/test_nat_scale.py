@@ -128,6 +128,23 @@ def test_a_reload_ends_a_lease_only_with_new_sources(net, leased, serve):
         assert carriers() == ["nat", "relay"]
 
 
+def test_a_route_of_one_backend_among_many_is_followed(net, start, farm):
+    """A change of other routes renews only some backends, and this one is not among them."""
+    def carrier():
+        logged = len(d.flows())
+        assert names(ask(net, 1, None, to(1))) == ["999"]
+        return d.wait_flows(1, skip=logged)[0]["carrier"]
+    last = FARM[1000]
+    net.ip(LB, f"route add {last} via {BACKEND_ADDR[4]} window 30000")  # needs a socket
+    try:
+        d = start(nat_rule(hosts(0, 999)), nat_rule(hosts(999, 1), "last", LISTEN + 1))
+        assert carrier() != "nat"
+    finally:
+        net.ip(LB, f"route del {last}")
+    wait_followed(d.pid)
+    assert carrier() == "nat"
+
+
 # --- tables ---------------------------------------------------------------------------------------
 
 

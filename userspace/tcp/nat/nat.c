@@ -2,7 +2,7 @@
 /*
  * See nat.h. The main thread opens and closes the path. The thread `nat` keeps the tables in
  * step with addresses and routes while it is open, and ends all leases when the host changes.
- * After a change it asks for the route of each backend, which may take seconds.
+ * After a change that may concern a backend it asks for the route of each, which may take seconds.
  */
 #include "tcp/nat/nat.h"
 
@@ -12,6 +12,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "backend/source/source.h"
 #include "base/cleanup.h"
@@ -41,7 +42,7 @@
 #define WARN_MS 60000u
 /* After a change of addresses or routes, others usually follow at once. */
 #define SETTLE_MS 50u
-/* Backends whose routes are looked up again in one check, when no change of routes is known. */
+/* Backends whose routes are looked up again in one check, when none is known to be outdated. */
 #define RENEW_MAX 128u
 /* Instead of such a number: only the rules have changed, as they may several times a second. */
 #define RULES_ONLY 0u
@@ -227,8 +228,10 @@ static void nat_follow_host(struct lb_nat_service *n, uint32_t backends)
 	enum lb_why why;
 
 	nat_follow_firewall(n);
-	if (n->rerouted || lb_nat_routes_lack_clamps(&n->routes))
+	if (n->backends_rerouted || lb_nat_routes_lack_clamps(&n->routes))
 		backends = LB_NAT_RENEW_ALL;
+	else if (n->rerouted)
+		backends = MAX(backends, RENEW_MAX);
 	n->obstacle = nat_find_obstacle(n, backends == RULES_ONLY && !was_closed, &why);
 	__atomic_store_n(&n->env->why, why, __ATOMIC_RELAXED);
 	if (n->obstacle && !was_closed)
