@@ -19,6 +19,8 @@ static void host_on_change(void *arg, const struct lb_change *c)
 {
 	struct lb_host *h = arg;
 
+	if (c->link_local)
+		return;
 	lb_routers_note(&h->routers, c, &h->changes);
 	if (c->subject == LB_CHANGE_NEIGHBOURS)
 		lb_gateways_note(&h->gateways, c, &h->changes);

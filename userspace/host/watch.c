@@ -6,6 +6,7 @@
 #include "host/watch.h"
 
 #include <errno.h>
+#include <netinet/in.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
 #include <sys/timerfd.h>
@@ -55,8 +56,12 @@ static bool watch_parse_link(const struct nlmsghdr *n, struct lb_change *c)
 	c->ifindex = c->removed ? (uint32_t)m->ifi_index : 0;
 	/* Messages about addresses begin with the family too. Each new link gets one of IPv6. */
 	if ((n->nlmsg_type == RTM_NEWADDR || n->nlmsg_type == RTM_DELADDR) &&
-	    m->ifi_family == AF_INET6)
+	    m->ifi_family == AF_INET6) {
+		const struct ifaddrmsg *address = mnl_nlmsg_get_payload(n);
+
 		c->scope.family = AF_INET6;
+		c->link_local = address->ifa_scope == RT_SCOPE_LINK;
+	}
 	return true;
 }
 
@@ -67,6 +72,8 @@ static bool watch_parse_route(const struct nlmsghdr *n, struct lb_change *c)
 	if (n->nlmsg_type == RTM_NEWROUTE || n->nlmsg_type == RTM_DELROUTE) {
 		lb_route_message_parse(n, &m);
 		c->scope = m.to;
+		c->link_local = m.to.family == AF_INET6 && m.to.bits == 128 &&
+				IN6_IS_ADDR_LINKLOCAL(m.to.addr);
 		/* Like an address, a local route may be the source for any peer. */
 		if (m.header.rtm_type == RTN_LOCAL)
 			c->scope = (struct lb_scope){.family = m.to.family};

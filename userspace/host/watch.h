@@ -36,6 +36,8 @@ struct lb_change {
 	unsigned int subject;
 	bool lost;    /* the kernel has dropped notifications: anything of <subject> may differ */
 	bool removed; /* the interface or the neighbour */
+	/* It is about one own link-local address of IPv6, which no forwarding path uses. */
+	bool link_local;
 	uint32_t ifindex; /* the interface that is removed, or whose TC has changed */
 	struct lb_neighbour neighbour;
 	struct lb_scope scope; /* routes or firewall rules for other peers have not changed */

@@ -409,6 +409,8 @@ static void attach_on_change(void *arg, const struct lb_change *c)
 {
 	struct lb_attacher *a = arg;
 
+	if (c->link_local)
+		return;
 	a->subjects |= c->subject;
 	lb_links_note(a->links, c);
 }

@@ -29,7 +29,7 @@ def wait_followed(pid: int, delay: float = ROUTES_SETTLE) -> None:
 def skip_address_detection(net: Net) -> None:
     """
     Makes the load balancer's link-local addresses valid now. Duplicate address detection would do
-    so a second or two later, and that change of the host would end all leases of the path nat.
+    so a second or two later, and for earlier releases that change ends all leases of the path nat.
     """
     net.call(LB, report_carriers)
     run(*net.inside(LB), "sh", "-ec", """

@@ -104,6 +104,21 @@ static void the_gateway_of_a_hint_counts_on_request_when_it_fails_or_returns(voi
 	}
 }
 
+static void a_link_local_address_is_no_change(void **state)
+{
+	LB_AUTO(close_host) struct lb_host *host = NULL;
+
+	sandbox_required();
+	begin();
+	/* The kernel reports carriers late. */
+	sandbox_run("ip link set wa down; ip link set wb down");
+	host = open_host();
+	(void)subjects_of(host, "true");
+	assert_int_equal(subjects_of(host, "ip addr add fe80::7/128 dev lo"), 0);
+	assert_int_equal(subjects_of(host, "ip addr del fe80::7/128 dev lo"), 0);
+	assert_true(subjects_of(host, "ip addr add fd00::7/128 dev lo") & LB_CHANGE_LINKS);
+}
+
 static void a_changed_next_hop_is_a_change_of_routes(void **state)
 {
 	LB_AUTO(close_host) struct lb_host *host = NULL;
@@ -177,6 +192,7 @@ int main(void)
 		cmocka_unit_test(subscribers_get_the_sum_of_the_changes),
 		cmocka_unit_test(of_neighbours_only_the_gateways_of_a_flow_count),
 		cmocka_unit_test(the_gateway_of_a_hint_counts_on_request_when_it_fails_or_returns),
+		cmocka_unit_test(a_link_local_address_is_no_change),
 		cmocka_unit_test(a_changed_next_hop_is_a_change_of_routes),
 		cmocka_unit_test(legacy_rules_for_zones_and_outgoing_marks_need_output),
 	};
