@@ -4,6 +4,7 @@
 
 #include <errno.h>
 
+#include "backend/failover/backends.h"
 #include "backend/pool.h"
 #include "base/cleanup.h"
 #include "config/listen.h"
@@ -58,11 +59,11 @@ static bool early_needs_old_flows(const struct lb_rule_config *c)
 	for (size_t i = 0; i < c->backends_count; i++)
 		if (c->backends[i].max_connections)
 			return true;
-	return lb_config_has_rule_limit(c) || c->client_connection_limit || c->sticky.enabled ||
-	       c->on_down == LB_ON_DOWN_RESET;
+	return lb_config_has_rule_limit(c) || c->backend_connection_limit ||
+	       c->client_connection_limit || c->sticky.enabled || c->on_down == LB_ON_DOWN_RESET;
 }
 
-/* Health checks begin when the programs are loaded. */
+/* Health checks may begin only when the programs are loaded. */
 static bool early_needs_checks(const struct lb_rule_config *c)
 {
 	for (size_t i = 0; i < c->backends_count; i++)
@@ -80,14 +81,26 @@ static bool early_suits(const struct lb_rule_config *c)
 	       !early_needs_checks(c);
 }
 
-/* Which ports the grafts of an earlier daemon have is not known yet. */
-static bool early_may_take_ports(const struct lb_service *s)
+static bool early_may_inherit_flows(const struct lb_service *s)
 {
 	char name[LB_PIN_NAME_MAX];
 
-	return lb_parts_ask_for(s->config, LB_CARRIER_GRAFT) && !lb_pin_name(s->name, name) &&
-	       !lb_pin_service_has(s->name, true) && !lb_pin_service_has(s->name, false) &&
-	       !lb_graft_home_has_filters(name);
+	return lb_pin_name(s->name, name) || lb_pin_service_has(s->name, true) ||
+	       lb_pin_service_has(s->name, false) || lb_graft_home_has_filters(name);
+}
+
+/* Which ports the grafts of an earlier daemon have is not known yet. */
+static bool early_may_take_ports(const struct lb_service *s)
+{
+	return lb_parts_ask_for(s->config, LB_CARRIER_GRAFT) && !early_may_inherit_flows(s);
+}
+
+void lb_early_watch_backends(struct lb_service *s)
+{
+	lb_part_saved_health.serve(s);
+	/* A result may end flows, and would miss those that are not adopted yet. */
+	if (!early_may_inherit_flows(s))
+		lb_backends_begin_checks(s->backends);
 }
 
 int lb_early_accept(struct lb_pending_listeners *p)

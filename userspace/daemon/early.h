@@ -12,5 +12,7 @@
 bool lb_early_is_possible(const struct lb_service *s);
 /* Gives the workers, which do not run yet, the listeners that need no part. 0 or -ENOMEM. */
 int lb_early_accept(struct lb_pending_listeners *p);
+/* The threads run: ejects the backends that the state file names, and may begin the checks. */
+void lb_early_watch_backends(struct lb_service *s);
 
 #endif

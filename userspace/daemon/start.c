@@ -506,6 +506,8 @@ static int start_serve_early(struct start *start, struct lb_listen_fds *listen_f
 		return err;
 	}
 	(void)pthread_join(starter, NULL);
+	if (!start->early_err)
+		lb_early_watch_backends(start->s);
 	return start->early_err;
 }
 

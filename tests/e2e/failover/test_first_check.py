@@ -81,6 +81,19 @@ def test_an_ejected_backend_needs_a_probe_after_a_crash(net, daemon, servers):
                    10, "the probe has failed")
 
 
+def test_that_probe_is_needed_while_the_programs_load_too(net, daemon, servers):
+    servers[1].close()
+    with daemon(config(servers, passive_health={"failures": 1, "eject_ms": "1h"})) as d:
+        assert served_by(net, LISTEN) == {"blue": 12}
+        wait_saved(d, 1)
+        d.crash()
+        d.spawn()
+        wait_until(lambda: served_by(net, LISTEN) == {"blue": 12} and d.count_log("still fails"),
+                   10, "the probe has failed", every=0.002)
+        d.wait_ready()
+        assert d.log.rindex("still fails") < d.log.rindex("graft is in service")
+
+
 class Redis(Backend):
     """Answers "?" with its name, and tells a check its role as soon as <answers> is set."""
 

@@ -52,9 +52,10 @@ def test_a_flow_that_begins_while_the_workers_sleep_meets_its_timeout(net, daemo
     d.stop()
 
 
-def test_clients_are_served_while_the_programs_load(net, daemon, serve):
+@pytest.mark.parametrize("limit", ["max_connections", "backend_connection_limit"])
+def test_clients_are_served_while_the_programs_load(net, daemon, serve, limit):
     serve(0)
-    limited = nat_rule([addr()], "limited", LISTEN + 1, acceleration="auto", max_connections=9)
+    limited = nat_rule([addr()], "limited", LISTEN + 1, acceleration="auto", **{limit: 9})
     d = daemon({"rules": [nat_rule([addr()], acceleration="auto"), limited]})
     d.spawn()
     wait_until(lambda: names(ask(net)) == ["0"], 20, "a client is served", every=0.002)
@@ -67,6 +68,13 @@ def test_clients_are_served_while_the_programs_load(net, daemon, serve):
     assert [(f["carrier"], f["why"]) for f in d.wait_flows(1, rule="r")] == [("relay", "changing")]
     assert held == {re.search(r"CapPrm.*", Path(f"/proc/{d.pid}/status").read_text())[0]}
     d.kill()
+
+
+def test_checks_begin_while_the_programs_load(daemon):
+    d = daemon({"rules": [nat_rule([addr()], acceleration="auto",
+                                   health_check={"enabled": True})]}).start()
+    assert d.log.index(" is down") < d.log.index("graft is in service")
+    d.stop()
 
 
 def test_an_early_client_is_grafted_later(net, daemon, serve):
