@@ -564,6 +564,18 @@ bool lb_conntrack_is_used_now(void)
 	return lb_conntrack_is_used() || conntrack_ask_use() != UNUSED;
 }
 
+static bool was_tracking;
+
+void lb_conntrack_note_tracking(bool tracked)
+{
+	__atomic_store_n(&was_tracking, tracked, __ATOMIC_RELAXED);
+}
+
+bool lb_conntrack_was_tracking(void)
+{
+	return __atomic_load_n(&was_tracking, __ATOMIC_RELAXED);
+}
+
 bool lb_conntrack_is_crowded(void)
 {
 	return conntrack_get_use() == CROWDED;

@@ -59,6 +59,12 @@ void lb_conntrack_expect(const struct lb_tuple *tuple, bool outgoing);
 bool lb_conntrack_is_used(void);
 /* Like lb_conntrack_is_used(), but it asks the kernel again before it returns false. */
 bool lb_conntrack_is_used_now(void);
+/*
+ * Notes whether conntrack has followed a new connection of ours, and tells the last such result.
+ * It says whether an empty table means that nothing is tracked, or that entries were deleted.
+ */
+void lb_conntrack_note_tracking(bool tracked);
+bool lb_conntrack_was_tracking(void);
 /* Whether the table is nearly full. Cheap. */
 bool lb_conntrack_is_crowded(void);
 /* Whether conntrack is loaded, but has refused our requests. Cheap. */

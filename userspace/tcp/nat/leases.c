@@ -69,6 +69,7 @@ static bool lease_is_untranslated(struct lb_nat *nat, const struct lb_nat_backen
 	if (answer.ns < began_ns || lease_may_depend_on_marks(shared, answer.ifindex))
 		return false;
 	entry = lb_conntrack_find(tuple);
+	lb_conntrack_note_tracking(entry != LB_CONNTRACK_NONE);
 	/* The first connection after a firewall has come tells so, before the lease is granted. */
 	if (entry != LB_CONNTRACK_NONE)
 		__atomic_store_n(&lb_nat_terms(nat)->tracked, 1, __ATOMIC_SEQ_CST);

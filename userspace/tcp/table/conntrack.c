@@ -308,7 +308,7 @@ bool lb_graft_conntrack_renew(struct lb_grafts *grafts, uint32_t entry, uint64_t
 	if (!lb_conntrack_is_used()) {
 		conntrack_leave_claim(g);
 		/* The table may be empty because the entries of this flow were deleted. */
-		owner->untracked |= !*conntrack_s;
+		owner->untracked |= !*conntrack_s && !lb_conntrack_was_tracking();
 		*conntrack_s = owner->untracked ? 0 : DUE;
 		return false;
 	}

@@ -172,6 +172,16 @@ static void the_firewall_is_asked_before_that_entry_comes_back(void **state)
 	assert_true(knocks);
 }
 
+static void a_deletion_that_empties_the_table_at_once_is_noticed(void **state)
+{
+	fx.conntrack_was_tracking = fx.conntrack_missing = true;
+	knocks = 0;
+	start();
+	between(0, 2, 3);
+	advance(4000);
+	assert_true(knocks);
+}
+
 static void behind_a_bridge_the_clients_entry_stays_for_the_last_packets(void **state)
 {
 	struct lb_graft *g;
@@ -212,6 +222,8 @@ int main(void)
 						teardown),
 		cmocka_unit_test_setup_teardown(a_port_of_the_path_nat_stays_claimed, setup,
 						teardown),
+		cmocka_unit_test_setup_teardown(
+			a_deletion_that_empties_the_table_at_once_is_noticed, setup, teardown),
 		cmocka_unit_test_setup_teardown(a_table_that_comes_into_use_later_is_told, setup,
 						teardown),
 		cmocka_unit_test_setup_teardown(after_a_crowded_table_each_flow_waits_for_its_turn,

@@ -95,7 +95,7 @@ struct fixture {
 	unsigned int asks;
 	struct lb_scope scope;
 	/* Whether conntrack is in use, and the calls that changed its entries. */
-	bool conntrack_used, conntrack_crowded, conntrack_missing;
+	bool conntrack_used, conntrack_crowded, conntrack_missing, conntrack_was_tracking;
 	unsigned int held, forgotten, retired, claimed, restored;
 	unsigned int batches; /* calls that have held, forgotten or retired several */
 	bool returns; /* the client of pair 0 sends its next SYN while its entry is deleted */
@@ -372,6 +372,16 @@ void lb_conntrack_open(void)
 bool lb_conntrack_is_used(void)
 {
 	return fx.conntrack_used;
+}
+
+void lb_conntrack_note_tracking(bool tracked)
+{
+	fx.conntrack_was_tracking = tracked;
+}
+
+bool lb_conntrack_was_tracking(void)
+{
+	return fx.conntrack_was_tracking;
 }
 
 bool lb_conntrack_is_crowded(void)
