@@ -11,11 +11,14 @@
  *
  * STEADY. A host is steady while nothing can change the fate of a connection without a word from
  * the kernel (tcp/nat/steady.h). The daemon checks that several times within the length of a lease,
- * and each check renews all leases. A change that may concern a backend ends them all.
+ * and each check renews all leases. A change of the firewall that may concern a backend ends them
+ * all. They are given back if the rules soon are as before, apart from those for other addresses.
+ * A change of routes ends the leases of the backends whose way has changed.
  *
  * UPKEEP. So that no client has to earn a lease, the daemon sends backends a SYN of its own, and
  * resets the connection before it is complete (tcp/nat/upkeep.h). It does so only where leases
- * last: for a new backend, after a change, and now and then for one in use. It also renews claims.
+ * last: for a new backend, after a change, and now and then for one with a few clients. The lease of
+ * a busier one ends after some minutes, and a client earns the next. It also renews claims.
  *
  * MARKS. The program marks each backend that it selects, so the daemon need not look at the others.
  * While there are no flows the daemon dozes, and the first mark wakes it up.
@@ -137,7 +140,13 @@ struct lb_nat_lease {
 	__u64 reached_ns[LB_NAT_SOURCES_MAX];
 	__u64 tried_ns; /* for the daemon: when its last handshake of UPKEEP began */
 	__u64 pause_ns; /* ...and how long the next one has to wait */
-	__u64 pads[6];
+	/* The rest is for the daemon too. */
+	__u64 proven_ns; /* like <granted_ns>, but a lease that is given back keeps it */
+	__u64 busy_ns;   /* when UPKEEP last found that the backend has had new connections */
+	__u64 due_ns;    /* when it first found that with a lease that was too old */
+	__u32 cursor, due_cursor; /* lb_nat_backend.cursor at these two times */
+	__u32 kept;               /* 1: it held when the firewall began to change, see STEADY */
+	__u32 pads[3];
 };
 
 /* How long the lease <l> lasts; 0: its backend needs none. */

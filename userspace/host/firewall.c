@@ -30,6 +30,7 @@ struct place {
 
 struct walk {
 	struct lb_firewall_facts *facts;
+	struct lb_firewall_trace *trace;
 	unsigned int questions;
 	bool input;   /* LB_FIREWALL_LOOPBACK is asked about INPUT, not about the other hooks */
 	void *places; /* a tree of tsearch(3), which owns them */
@@ -78,6 +79,7 @@ static int firewall_on_rule(const struct nlmsghdr *n, void *arg)
 	const struct nlattr *all = lb_nft_top(n, NFTA_RULE_EXPRESSIONS);
 	struct walk *w = arg;
 
+	lb_firewall_trace_add(w->trace, n);
 	if (all)
 		lb_firewall_rule_read(w->facts, w->at->path, all, firewall_reach, w);
 	return MNL_CB_OK;
@@ -126,6 +128,8 @@ static int firewall_on_chain(const struct nlmsghdr *n, void *arg)
 	path.questions |= nat ? 0 : LB_FIREWALL_CLAMPS;
 	path.questions |= nat && !path.out ? 0 : LB_FIREWALL_STEADY;
 	path.questions &= w->questions;
+	if (path.questions)
+		lb_firewall_trace_add(w->trace, n);
 	w->table = lb_nft_text(lb_nft_top(n, NFTA_CHAIN_TABLE));
 	firewall_reach(w, path, lb_nft_text(lb_nft_top(n, NFTA_CHAIN_NAME)), false);
 	return MNL_CB_OK;
@@ -155,10 +159,13 @@ static int firewall_read_place(struct walk *w)
  * Returns 0 or -errno. -E2BIG: there are too many chains. -EINTR and -ENOENT: the rules have
  * changed meanwhile.
  */
-static int firewall_walk(struct lb_firewall_facts *facts, unsigned int questions, bool input)
+static int firewall_walk(struct lb_firewall_facts *facts, struct lb_firewall_trace *trace,
+			 unsigned int questions, bool input)
 {
-	struct walk w = {facts, questions, input, .end = &w.at,
-			 .room = questions & WIDE_QUESTIONS ? WIDE_PLACES_MAX : PLACES_MAX};
+	struct walk w = {
+		facts,        trace,
+		questions,    input,
+		.end = &w.at, .room = questions & WIDE_QUESTIONS ? WIDE_PLACES_MAX : PLACES_MAX};
 	int err = questions ? lb_nftables_dump(NFT_MSG_GETCHAIN, firewall_on_chain, &w) : 0;
 
 	facts->nat |= err != 0;
@@ -199,10 +206,11 @@ void lb_firewall_read(struct lb_firewall *f)
 	struct lb_firewall_facts found = {.nat = f->err != 0};
 	struct lb_loopback_rules *lo = &found.loopback;
 
-	f->err = f->err ?: firewall_walk(&found, f->questions, false);
+	lb_firewall_trace_begin(f->trace);
+	f->err = f->err ?: firewall_walk(&found, f->trace, f->questions, false);
 	/* The chains of INPUT may be long, and most hosts need not have them read. */
 	if (!f->err && (lb_port_set_count(&lo->zoned) || lb_port_set_count(&lo->marked)))
-		f->err = firewall_walk(&found, LB_FIREWALL_LOOPBACK, true);
+		f->err = firewall_walk(&found, NULL, LB_FIREWALL_LOOPBACK, true);
 	if (!f->err && f->questions)
 		f->err = firewall_confirm(f->generation);
 	f->known = !f->err || f->err == -E2BIG;

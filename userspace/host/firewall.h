@@ -9,6 +9,7 @@
 #define LB_HOST_FIREWALL_H
 
 #include "host/firewall_rule.h"
+#include "host/firewall_trace.h"
 
 /* All zero is a valid start. One thread at a time. */
 struct lb_firewall {
@@ -17,6 +18,7 @@ struct lb_firewall {
 	bool known; /* <facts> answer <questions> for <generation> */
 	unsigned int questions;
 	uint32_t generation;
+	struct lb_firewall_trace *trace; /* each reading fills it anew; NULL: there is none */
 };
 
 /*

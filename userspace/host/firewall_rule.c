@@ -21,6 +21,7 @@
 #include <linux/netfilter/xt_multiport.h>
 #include <linux/netfilter/xt_tcpudp.h>
 
+#include "host/firewall_scope.h"
 #include "host/nftables_message.h"
 
 /* Expressions and matches of iptables that see no port, unless another one has loaded it. */
@@ -38,6 +39,9 @@
 /* Expressions and matches whose result changes by itself. Chance does not count. */
 #define VARYING_EXPRESSIONS " connlimit dynset limit objref queue quota "
 #define VARYING_MATCHES     " bpf condition connlimit hashlimit limit nfacct quota recent set time "
+
+/* A wider range of own ports, like fail2ban's 0:65535, may have those of our own connections. */
+#define SOME_PORTS_MAX 1024
 
 /* What awaits its comparison. */
 enum loaded {
@@ -233,10 +237,13 @@ static void nft_end_port(struct rule *r)
 static bool nft_multiport(struct rule *r, const struct nlattr *info)
 {
 	struct xt_multiport_v1 m;
+	bool is_wide = false;
 
 	if (!lb_nft_copy(info, &m, sizeof(m)))
 		return false;
-	r->for_some_ports |= m.flags == XT_MULTIPORT_DESTINATION && !m.invert;
+	for (size_t i = 0; i + 1 < m.count && i + 1 < XT_MULTI_PORTS; i++)
+		is_wide |= m.pflags[i] && m.ports[i + 1] - m.ports[i] >= SOME_PORTS_MAX;
+	r->for_some_ports |= m.flags == XT_MULTIPORT_DESTINATION && !m.invert && !is_wide;
 	if (m.flags == (r->path.out ? XT_MULTIPORT_SOURCE : XT_MULTIPORT_DESTINATION))
 		return true;
 	for (size_t i = 0; i < m.count && i < XT_MULTI_PORTS; i++) {
@@ -500,6 +507,7 @@ void lb_firewall_rule_read(struct lb_firewall_facts *facts, struct lb_firewall_p
 			   const struct nlattr *all, lb_firewall_jump_fn jump, void *arg)
 {
 	struct rule r = {.facts = facts, .path = path};
+	bool is_masked = false;
 	const struct nlattr *e;
 
 	mnl_attr_for_each_nested(e, all)
@@ -507,6 +515,12 @@ void lb_firewall_rule_read(struct lb_firewall_facts *facts, struct lb_firewall_p
 		const char *name = lb_nft_text(lb_netlink_inside(e, NFTA_EXPR_NAME));
 		const struct nlattr *data = lb_netlink_inside(e, NFTA_EXPR_DATA);
 
+		/* Anonymous sets cannot change. */
+		nft_note(&r, LB_FIREWALL_STEADY, &facts->steady.masks,
+			 is_masked && !strcmp(name, "lookup") &&
+				 strncmp(lb_nft_text(lb_netlink_inside(data, NFTA_LOOKUP_SET)),
+					 "__", 2) != 0);
+		is_masked = !strcmp(name, "bitwise") && !lb_firewall_masks_prefix(data);
 		if (nft_use(&r, name, data))
 			continue;
 		nft_end_port(&r);

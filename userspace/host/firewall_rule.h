@@ -65,6 +65,7 @@ struct lb_firewall_facts {
 	struct lb_clamps clamps;
 	struct lb_firewall_steadiness {
 		bool varies, helpers, counts;
+		bool masks; /* a rule looks up other bits of an address than a prefix in a set */
 	} steady;
 };
 

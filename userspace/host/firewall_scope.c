@@ -63,8 +63,7 @@ static bool scope_loads_address(uint8_t family, const struct nlattr *payload)
 	       offset == offsetof(struct ip6_hdr, ip6_dst);
 }
 
-/* Whether the expression `bitwise` only keeps a prefix. */
-static bool scope_masks_prefix(const struct nlattr *bitwise)
+bool lb_firewall_masks_prefix(const struct nlattr *bitwise)
 {
 	const struct nlattr *mask = scope_value(bitwise, NFTA_BITWISE_MASK);
 	const struct lb_scope ones = scope_of_value(AF_INET6, mask);
@@ -94,7 +93,8 @@ static struct lb_scope scope_of_rule(uint8_t family, const struct nlattr *expres
 			family = scope_family_of(lb_nft_number(
 				lb_netlink_inside(data, NFTA_CMP_DATA), NFTA_DATA_VALUE));
 		if (!strcmp(name, "bitwise"))
-			loaded = loaded == ADDRESS && scope_masks_prefix(data) ? ADDRESS : OTHER;
+			loaded = loaded == ADDRESS && lb_firewall_masks_prefix(data) ? ADDRESS
+										     : OTHER;
 		else if (!strcmp(name, "payload") && lb_netlink_inside(data, NFTA_PAYLOAD_DREG))
 			loaded = scope_loads_address(family, data) ? ADDRESS : OTHER;
 		else if (!strcmp(name, "meta") && lb_netlink_inside(data, NFTA_META_DREG))
@@ -124,31 +124,66 @@ static uint8_t scope_family_of_set(const struct nlmsghdr *n, uint8_t nfproto,
 	(void)lb_nftables_set(nfproto, table, name, &set);
 	memo->set = hash;
 	memo->family = 0;
+	memo->has_intervals = set.flags & NFT_SET_INTERVAL;
 	if (set.key_type == TYPE_IPV4 || set.key_type == TYPE_IPV6)
 		memo->family = set.key_type == TYPE_IPV4 ? AF_INET : AF_INET6;
 	return memo->family;
 }
 
-/* The kernel reports each element alone. The two ends of an interval widen each other's scope. */
-static struct lb_scope scope_of_element(uint8_t family, const struct nlattr *all)
+/* The kernel reports each element alone, and an interval as its start and then its end. */
+static bool scope_of_element(const struct nlmsghdr *n, uint8_t nfproto,
+			     struct lb_firewall_memo *memo, struct lb_scope *ret)
 {
-	return scope_of_value(
-		family, scope_value(lb_netlink_inside(all, NFTA_LIST_ELEM), NFTA_SET_ELEM_KEY));
+	const struct nlattr *element =
+		lb_netlink_inside(lb_nft_top(n, NFTA_SET_ELEM_LIST_ELEMENTS), NFTA_LIST_ELEM);
+	const uint32_t flags = lb_nft_number(element, NFTA_SET_ELEM_FLAGS);
+	const bool is_end = flags != UINT32_MAX && flags & NFT_SET_ELEM_INTERVAL_END;
+	const struct lb_firewall_memo was = *memo;
+	const struct lb_scope key = scope_of_value(scope_family_of_set(n, nfproto, memo),
+						   scope_value(element, NFTA_SET_ELEM_KEY));
+
+	memo->is_open = false;
+	if (!key.family || lb_netlink_inside(element, NFTA_SET_ELEM_KEY_END) ||
+	    (was.is_open && (!is_end || was.set != memo->set)))
+		return true;
+	/* A set that is not empty begins with an end at address zero. */
+	if (is_end && !was.is_open)
+		return key.bits;
+	if (memo->has_intervals && !is_end) {
+		memo->start = key;
+		memo->is_open = true;
+		return false;
+	}
+	*ret = key;
+	if (is_end)
+		lb_scope_widen(ret, &was.start);
+	return true;
 }
 
-struct lb_scope lb_firewall_scope_of(const struct nlmsghdr *n, struct lb_firewall_memo *memo)
+static bool scope_knows_family(uint8_t nfproto)
+{
+	return scope_family_of(nfproto) || nfproto == NFPROTO_INET;
+}
+
+struct lb_scope lb_firewall_scope_of_rule(uint8_t nfproto, const struct nlattr *all)
+{
+	return all && scope_knows_family(nfproto) ? scope_of_rule(scope_family_of(nfproto), all)
+						  : (struct lb_scope){};
+}
+
+bool lb_firewall_scope_of(const struct nlmsghdr *n, struct lb_firewall_memo *memo,
+			  struct lb_scope *ret)
 {
 	const uint8_t nfproto = ((const struct nfgenmsg *)mnl_nlmsg_get_payload(n))->nfgen_family;
 	const uint16_t type = NFNL_MSG_TYPE(n->nlmsg_type);
 
-	if (!scope_family_of(nfproto) && nfproto != NFPROTO_INET)
-		return (struct lb_scope){};
-	if ((type == NFT_MSG_NEWRULE || type == NFT_MSG_DELRULE) &&
-	    lb_nft_top(n, NFTA_RULE_EXPRESSIONS) && !(n->nlmsg_flags & NLM_F_REPLACE))
-		return scope_of_rule(scope_family_of(nfproto),
-				     lb_nft_top(n, NFTA_RULE_EXPRESSIONS));
-	if (type == NFT_MSG_NEWSETELEM || type == NFT_MSG_DELSETELEM)
-		return scope_of_element(scope_family_of_set(n, nfproto, memo),
-					lb_nft_top(n, NFTA_SET_ELEM_LIST_ELEMENTS));
-	return (struct lb_scope){};
+	*ret = (struct lb_scope){};
+	if ((type == NFT_MSG_NEWSETELEM || type == NFT_MSG_DELSETELEM) &&
+	    scope_knows_family(nfproto))
+		return scope_of_element(n, nfproto, memo, ret);
+	if ((type == NFT_MSG_NEWRULE || type == NFT_MSG_DELRULE) && !memo->is_open &&
+	    !(n->nlmsg_flags & NLM_F_REPLACE))
+		*ret = lb_firewall_scope_of_rule(nfproto, lb_nft_top(n, NFTA_RULE_EXPRESSIONS));
+	memo->is_open = false;
+	return true;
 }

@@ -15,12 +15,27 @@
 
 /* --- changes ---------------------------------------------------------------------------------- */
 
+static void host_judge(struct lb_host *h, const struct lb_change *c)
+{
+	pthread_mutex_lock(&h->subscribers_lock);
+	lb_list_for_each (node, &h->subscribers) {
+		struct lb_host_subscriber *s =
+			lb_container_of(node, struct lb_host_subscriber, node);
+
+		if (s->judge)
+			s->pending_judged |= s->judge(s, c);
+	}
+	pthread_mutex_unlock(&h->subscribers_lock);
+}
+
 static void host_on_change(void *arg, const struct lb_change *c)
 {
 	struct lb_host *h = arg;
 
 	if (c->link_local)
 		return;
+	if (c->subject == LB_CHANGE_FIREWALL)
+		host_judge(h, c);
 	lb_routers_note(&h->routers, c, &h->changes);
 	if (c->subject == LB_CHANGE_NEIGHBOURS)
 		lb_gateways_note(&h->gateways, c, &h->changes);
@@ -36,10 +51,7 @@ static void host_publish(struct lb_host *h)
 		struct lb_host_subscriber *s =
 			lb_container_of(node, struct lb_host_subscriber, node);
 
-		lb_changes_add(&s->pending, h->changes.subjects & ~LB_CHANGE_FIREWALL,
-			       &h->changes.scope);
-		lb_changes_add(&s->pending, h->changes.subjects & LB_CHANGE_FIREWALL,
-			       &h->changes.firewall);
+		lb_changes_add(&s->pending, h->changes.subjects, &h->changes.scope);
 		(void)eventfd_write(s->wakeup.fd, 1);
 	}
 	pthread_mutex_unlock(&h->subscribers_lock);
@@ -47,6 +59,7 @@ static void host_publish(struct lb_host *h)
 
 struct lb_changes lb_host_follow(struct lb_host *h)
 {
+	const uint32_t attachments = lb_links_attachments(h->links);
 	struct lb_changes changes;
 	int err;
 
@@ -56,7 +69,9 @@ struct lb_changes lb_host_follow(struct lb_host *h)
 			       lb_clock_ms()))
 		lb_changes_add(&h->changes, LB_CHANGE_LINKS, &(struct lb_scope){});
 	lb_routers_follow(&h->routers, &h->changes);
-	(void)lb_links_follow(h->links);
+	/* An interface without an address gets the program some time after its first route. */
+	if (lb_links_follow(h->links) && lb_links_attachments(h->links) != attachments)
+		lb_changes_add(&h->changes, LB_CHANGE_LINKS, &(struct lb_scope){});
 	lb_offloads_log(h->offloads, h->links);
 	err = h->changes.subjects & LB_CHANGE_IPSEC ? lb_ipsec_read(&h->ipsec) : 0;
 	if (err)
@@ -80,7 +95,8 @@ static void host_on_wakeup(struct lb_watch *w, uint32_t events)
 	pthread_mutex_lock(&s->host->subscribers_lock);
 	subjects = s->pending.subjects;
 	s->scope = s->pending.scope;
-	s->firewall = s->pending.firewall;
+	s->judged = s->pending_judged;
+	s->pending_judged = 0;
 	s->routings = s->host->routings;
 	s->pending = (struct lb_changes){};
 	pthread_mutex_unlock(&s->host->subscribers_lock);

@@ -59,15 +59,18 @@ struct lb_changes lb_host_follow(struct lb_host *h);
 struct lb_host_subscriber {
 	/* Gets the LB_CHANGE_* since its last call. The queries know of them by then. */
 	void (*fn)(struct lb_host_subscriber *s, unsigned int subjects);
-	struct lb_scope scope;    /* for <fn>: that of the changes in LB_CHANGE_ROUTING */
-	struct lb_scope firewall; /* the same for LB_CHANGE_FIREWALL */
-	uint32_t routings;        /* lb_host.routings, as far as <fn> has been told */
+	/* May be NULL. Gets each change of the firewall, in the thread that follows the host. */
+	unsigned int (*judge)(struct lb_host_subscriber *s, const struct lb_change *c);
+	unsigned int judged;   /* for <fn>: the bits that <judge> has returned since */
+	struct lb_scope scope; /* for <fn>: that of the changes in LB_CHANGE_ROUTING */
+	uint32_t routings;     /* lb_host.routings, as far as <fn> has been told */
 	/* The other members are all zero at first, and belong to host.c. */
 	struct lb_list node;
 	struct lb_loop *loop;
 	struct lb_watch wakeup;
 	struct lb_host *host;
-	struct lb_changes pending; /* under <subscribers_lock> */
+	struct lb_changes pending; /* these two are under <subscribers_lock> */
+	unsigned int pending_judged;
 };
 /* s->fn runs in <loop>. Call both in its thread, or while it does not run. 0 or -errno. */
 int lb_host_subscribe(struct lb_host *h, struct lb_loop *loop, struct lb_host_subscriber *s);

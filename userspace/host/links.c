@@ -39,6 +39,7 @@ struct wish {
 };
 
 struct lb_links {
+	uint32_t attachments;
 	struct lb_links_opts opts;
 	struct wish *wishes;
 	size_t wish_count;             /* 0: every interface with an address */
@@ -269,6 +270,7 @@ static int links_attach_one(struct lb_links *l, const struct lb_netlink_iface *i
 			l->opts.explain(l->opts.arg, r));
 	else if (!r && !first && fresh)
 		lb_info("%s: attached to %s", l->opts.what, i->name);
+	l->attachments += !r;
 	links_add(l, &link);
 	return r;
 }
@@ -409,6 +411,11 @@ bool lb_links_follow(struct lb_links *l)
 	l->new_links = l->new_routes = false;
 	links_reconcile(l, false);
 	return true;
+}
+
+uint32_t lb_links_attachments(const struct lb_links *l)
+{
+	return l->attachments;
 }
 
 uint32_t lb_links_mtu(struct lb_links *l, uint32_t ifindex)

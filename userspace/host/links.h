@@ -107,6 +107,8 @@ void lb_links_note(void *links, const struct lb_change *c);
  * the interfaces again. Call it at least once a second.
  */
 bool lb_links_follow(struct lb_links *l);
+/* How often the program has been attached so far. For the thread that follows. */
+uint32_t lb_links_attachments(const struct lb_links *l);
 
 /* The MTU of <ifindex>; 0: the program is not attached there. */
 uint32_t lb_links_mtu(struct lb_links *l, uint32_t ifindex);

@@ -35,10 +35,6 @@ void lb_changes_add(struct lb_changes *to, unsigned int subject, const struct lb
 		lb_scope_widen(&to->scope, scope);
 	else if (subject & LB_CHANGE_ROUTING)
 		to->scope = *scope;
-	if (subject & to->subjects & LB_CHANGE_FIREWALL)
-		lb_scope_widen(&to->firewall, scope);
-	else if (subject & LB_CHANGE_FIREWALL)
-		to->firewall = *scope;
 	to->subjects |= subject;
 }
 
@@ -95,10 +91,14 @@ static bool watch_parse_tc(const struct nlmsghdr *n, struct lb_change *c)
 	return true;
 }
 
-/* This message only ends a change, whose rules and elements have had messages of their own. */
+/* NFT_MSG_NEWGEN only ends a change, whose rules and elements have had messages of their own. */
 static bool watch_parse_firewall(const struct nlmsghdr *n, struct lb_change *c)
 {
-	return NFNL_MSG_TYPE(n->nlmsg_type) != NFT_MSG_NEWGEN;
+	const uint16_t type = NFNL_MSG_TYPE(n->nlmsg_type);
+
+	c->only_rules = type == NFT_MSG_NEWRULE || type == NFT_MSG_DELRULE ||
+			type == NFT_MSG_NEWCHAIN || type == NFT_MSG_DELCHAIN;
+	return type != NFT_MSG_NEWGEN;
 }
 
 /* In the order of the bits of LB_CHANGE_*. */
@@ -182,8 +182,12 @@ static int watch_on_message(const struct nlmsghdr *n, void *arg)
 
 	if (sources[of->source].parse && !sources[of->source].parse(n, &c))
 		return MNL_CB_OK;
-	if (c.subject == LB_CHANGE_FIREWALL)
-		c.scope = lb_firewall_scope_of(n, &of->memo);
+	if (c.subject == LB_CHANGE_FIREWALL) {
+		/* The open interval has no end, and then this change stands for it too. */
+		c.only_rules &= !of->memo.is_open;
+		if (!lb_firewall_scope_of(n, &of->memo, &c.scope))
+			return MNL_CB_OK;
+	}
 	watch_tell(of->w, &c);
 	return MNL_CB_OK;
 }
@@ -192,10 +196,14 @@ void lb_host_watch_read(struct lb_host_watch *w)
 {
 	uint64_t ticks;
 
-	for (unsigned int i = 0; i < LB_CHANGE_SUBJECTS; i++)
-		if (w->sockets[i] &&
-		    !lb_netlink_hear(w->sockets[i], watch_on_message, &(struct reading){w, i}))
+	for (unsigned int i = 0; i < LB_CHANGE_SUBJECTS; i++) {
+		struct reading of = {w, i};
+
+		if (w->sockets[i] && !lb_netlink_hear(w->sockets[i], watch_on_message, &of))
 			watch_tell(w, &(struct lb_change){.subject = 1u << i, .lost = true});
+		else if (of.memo.is_open)
+			watch_tell(w, &(struct lb_change){.subject = 1u << i});
+	}
 	if (read(w->timer_fd, &ticks, sizeof(ticks)) > 0)
 		watch_tell(w, &(struct lb_change){.subject = LB_CHANGE_TICK});
 	/* nf_tables may have been loaded meanwhile, for example with the rules for a container. */

@@ -38,6 +38,7 @@ struct lb_change {
 	bool removed; /* the interface or the neighbour */
 	/* It is about one own link-local address of IPv6, which no forwarding path uses. */
 	bool link_local;
+	bool only_rules;  /* of the firewall: no set, object or table has changed */
 	uint32_t ifindex; /* the interface that is removed, or whose TC has changed */
 	struct lb_neighbour neighbour;
 	struct lb_scope scope; /* routes or firewall rules for other peers have not changed */
@@ -46,8 +47,7 @@ struct lb_change {
 /* The sum of several changes. All zero: there was none. */
 struct lb_changes {
 	unsigned int subjects;
-	struct lb_scope scope;    /* of those in LB_CHANGE_ROUTING */
-	struct lb_scope firewall; /* of those in LB_CHANGE_FIREWALL */
+	struct lb_scope scope; /* of those in LB_CHANGE_ROUTING */
 };
 void lb_changes_add(struct lb_changes *to, unsigned int subject, const struct lb_scope *scope);
 

@@ -10,6 +10,7 @@ import time
 import pytest
 
 from lbtest import shipped
+from lbtest.clients import address
 from lbtest.nat import BACK, LISTEN, addr, ask, leased, names, nat_rule, says_its_port, serve
 from lbtest.net import BACKEND, BACKEND_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
@@ -98,7 +99,9 @@ def test_leases_and_claims_outlast_a_long_pause_without_handshakes(net, leased, 
     "add element inet l4e bans { 192.0.2.7-192.0.2.99 }",
     "insert rule inet l4e in ip saddr 192.0.2.0/25 drop",
     "insert rule inet l4e out ip6 daddr 2001:db8::1 drop",
-], ids=["element", "interval", "rule", "ipv6_rule"])
+    "add element inet l4e bans { 1.2.3.4, 9.0.0.7-9.0.0.99, 203.0.113.1 }",
+    "insert rule inet l4e in ip saddr 1.2.3.4 drop; insert rule inet l4e in ip6 saddr 3::4 drop",
+], ids=["element", "interval", "rule", "ipv6_rule", "many_elements", "many_rules"])
 def test_the_ban_of_a_stranger_ends_no_lease(net, leased, serve, change):
     serve(0)
     with net.nft(LB, FIREWALL):
@@ -112,15 +115,90 @@ def test_the_ban_of_a_stranger_ends_no_lease(net, leased, serve, change):
         d.stop()
 
 
-@pytest.mark.parametrize("change", ["route add 192.0.2.0/24 dev lb0",
-                                    "address add 2001:db8::1/64 dev lb1 nodad"])
-def test_routes_and_addresses_for_strangers_end_no_lease(net, leased, serve, change):
+IN = "add rule inet l4e in ip saddr @bans drop; add rule inet l4e in ct state invalid drop"
+
+
+def test_rules_that_are_written_anew_give_the_leases_back(net, leased, serve):
+    """That is how ufw adds a ban."""
+    serve(0)
+    with net.nft(LB, FIREWALL):
+        d = start(leased)
+        before = handshakes(net)
+        for stranger in ("1.2.3.4", "203.0.113.1"):
+            nft(net, "flush chain inet l4e in")
+            wait_followed(d.pid)
+            nft(net, f"add rule inet l4e in ip saddr {stranger} drop; {IN}")
+            wait_followed(d.pid)
+            assert paths(net, d, 3) == {("nat", "none")}
+        assert handshakes(net) == before
+        d.stop()
+
+
+@pytest.mark.parametrize("ban", [
+    f"add rule inet l4e in ip saddr {TO} drop",
+    f"add element inet l4e bans {{ {TO} }}",
+    "add chain inet l4e in { policy drop; }; add rule inet l4e in ip saddr 10.81.0.0/24 accept",
+], ids=["rule", "element", "policy"])
+def test_a_ban_holds_although_the_other_rules_come_back(net, leased, serve, ban):
+    serve(0)
+    with net.nft(LB, FIREWALL):
+        d = leased(nat_rule([addr()], retries=0, timeouts={"connect_ms": 200}), lease_ms=3600000)
+        assert paths(net, d, 1) == {("nat", "none")}
+        for step in ("flush chain inet l4e in", ban, IN):
+            nft(net, step)
+            wait_followed(d.pid)
+        assert names(ask(net)) != ["0"]
+        nft(net, "add chain inet l4e in { policy accept; }; flush chain inet l4e in")
+        d.stop()
+
+
+@pytest.mark.parametrize("change", [
+    "route add 192.0.2.0/24 dev lb0", "route add blackhole 8.0.0.0/5",
+    "address add 2001:db8::1/64 dev lb1 nodad",
+    "address add 192.0.2.1/32 dev lb1 valid_lft 99 preferred_lft 99",
+    "link add stranger type veth"], ids=["route", "wider_route", "ipv6", "dhcp", "container"])
+def test_changes_that_leave_a_backends_way_alone_end_no_lease(net, leased, serve, change):
     serve(0)
     d = start(leased)
     net.ip(LB, change)
     wait_followed(d.pid, ROUTES_SETTLE)
     assert paths(net, d, 1) == {("nat", "none")}
-    net.ip(LB, change.replace("add ", "del "))
+    net.ip(LB, change.replace("add ", "del ").partition(" valid")[0])
+    d.stop()
+
+
+def test_a_new_source_address_ends_the_lease(net, leased, serve):
+    serve(0)
+    with address(net, LB, "10.81.1.7", "lb1") as own, net.nft(LB, FIREWALL):
+        nft(net, f"add rule inet l4e out ip saddr {own} reject")
+        d = start(leased)
+        assert paths(net, d, 1) == {("nat", "none")}
+        net.ip(LB, f"route add {TO} dev lb1 src {own}")
+        wait_followed(d.pid, ROUTES_SETTLE)
+        assert names(ask(net)) != ["0"]
+        net.ip(LB, f"route del {TO}")
+        d.stop()
+
+
+def test_a_backend_behind_a_new_interface_without_an_address_takes_the_path(net, leased, serve):
+    """The program is attached there up to half a second after the route has come."""
+    far = "10.81.9.9"
+    d = leased(nat_rule([f"{far}:{BACK}"]))
+    net.ip(LB, f"link add pod type veth peer name pod netns {net.names[BACKEND]}")
+    try:
+        for command in (f"address add {far}/32 dev pod", "link set pod up",
+                        "route add 10.81.0.0/24 dev pod metric 0 table 9",
+                        f"rule add from {far} lookup 9"):
+            net.ip(BACKEND, command)
+        serve(0, host=far)
+        net.ip(LB, "link set pod up")
+        skip_address_detection(net)
+        wait_followed(d.pid)
+        net.ip(LB, f"route add {far} dev pod src {LB_ADDR[4]}")
+        wait_until(lambda: paths(net, d, 1) == {("nat", "none")}, 10, "the path", every=0.3)
+    finally:
+        net.ip(LB, "link del pod")
+        net.ip(BACKEND, f"rule del from {far} lookup 9")
     d.stop()
 
 
@@ -143,17 +221,23 @@ def test_other_changes_cause_one_handshake_after_a_pause(net, leased, serve):
 @pytest.mark.parametrize("ban", [
     f"add element inet l4e bans {{ {TO} }}",
     f"add element inet l4e bans {{ 10.0.0.1-{TO} }}",
+    "add element inet l4e bans { 9.0.0.0-255.255.255.255 }",
+    f"add element inet l4e hosts {{ 0.0.0.{TO.split('.')[3]} }}",
     "add element inet l4e users { 0 }",
     f"insert rule inet l4e out ip daddr {TO}/8 tcp dport {BACK} reject",
     f"insert rule inet l4e out ip daddr != 192.0.2.1 tcp dport {BACK} reject",
     f"insert rule inet l4e out ip daddr & 0.0.0.255 == 0.0.0.{TO.split('.')[3]} "
     f"tcp dport {BACK} reject",
     f"insert rule inet l4e out ip saddr {LB_ADDR[4]}/8 tcp dport {BACK} reject",
-], ids=["element", "interval", "user", "prefix", "negation", "mask", "source"])
+], ids=["element", "interval", "open_end", "masked_set", "user", "prefix", "negation", "mask",
+        "source"])
 def test_a_change_that_concerns_the_backend_holds_at_once(net, leased, serve, ban):
     serve(0)
     with net.nft(LB, FIREWALL):
-        nft(net, "add element inet l4e bans { 198.51.100.1 }")
+        nft(net, "add element inet l4e bans { 1.2.3.4 }")
+        if "hosts" in ban:
+            nft(net, "add set inet l4e hosts { type ipv4_addr; }; "
+                     f"add rule inet l4e out tcp dport {BACK} ip daddr & 0.0.0.255 @hosts reject")
         d = leased(nat_rule([addr()], retries=0, timeouts={"connect_ms": 200}), lease_ms=3600000)
         assert paths(net, d, 1) == {("nat", "none")}
         nft(net, ban)
@@ -203,11 +287,26 @@ def legacy_policy(net):
         iptables("-F")
 
 
-@pytest.mark.parametrize("firewall", [expiring_element, expiring_translation, legacy_policy])
+@contextlib.contextmanager
+def ipset_for_all_ports(net):
+    """As fail2ban writes it."""
+    def on_host(line):
+        run(*net.inside(LB), *line.split())
+    on_host("ipset -exist create banned hash:ip")
+    on_host("iptables-nft -A INPUT -p tcp -m multiport --dports 0:65535 "
+            "-m set --match-set banned src -j REJECT --reject-with tcp-reset")
+    try:
+        yield lambda: on_host(f"ipset add banned {TO}")
+    finally:
+        on_host("nft delete table ip filter")
+
+
+@pytest.mark.parametrize("firewall", [expiring_element, expiring_translation, legacy_policy,
+                                      ipset_for_all_ports])
 def test_clients_earn_short_leases_where_rules_change_unreported(net, leased, serve, firewall):
     serve(0)
     with firewall(net) as forbid:
-        d = start(leased)
+        d = start(leased, timeouts={"connect_ms": int(500 * PATIENCE)})
         before = handshakes(net)
         assert paths(net, d, 1) == {("relay", "lease")}
         wait_until(lambda: paths(net, d, 1) == {("nat", "none")}, 10, "a client takes the path")

@@ -207,8 +207,10 @@ bool lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int client_fd, 
 	lease_lift_bar(nat, shared);
 	earned = tuple.transparent ? began_ns
 				   : lease_note_source(lease, shared, tuple.daddr, began_ns);
-	if (earned > granted)
+	if (earned > granted) {
+		__atomic_store_n(&lease->proven_ns, earned, __ATOMIC_RELAXED);
 		__atomic_store_n(&lease->granted_ns, earned, __ATOMIC_SEQ_CST);
+	}
 	/*
 	 * A reload may have changed the kind meanwhile, and ended the lease before this thread
 	 * wrote.

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * See nat.h. The main thread opens and closes the path. The thread `nat` keeps the tables in
- * step with addresses and routes while it is open, and ends all leases when the host changes.
+ * step with addresses and routes while it is open, and ends leases when the host changes.
  * After a change that may concern a backend it asks for the route of each, which may take seconds.
  */
 #include "tcp/nat/nat.h"
@@ -24,6 +24,7 @@
 #include "host/addresses.h"
 #include "host/firewall.h"
 #include "host/host.h"
+#include "host/ip_rules.h"
 #include "kernel/nat/nat.h"
 #include "loop/thread.h"
 #include "rule/paths.h"
@@ -74,6 +75,7 @@ struct lb_nat_service {
 	struct lb_timer unreported; /* looks at what the kernel does not report, such as sysctls */
 	bool rerouted;              /* routes or addresses have changed since the last check */
 	bool backends_rerouted;     /* ...and that may concern a backend */
+	bool unrouted_change;       /* ...although its route does not show it */
 	uint64_t moved_ns;          /* lb_sources_moved_ns() at the last change of routes */
 };
 
@@ -242,7 +244,8 @@ static void nat_follow_host(struct lb_nat_service *n, uint32_t backends)
 		__atomic_store_n(&config->proven, 0, __ATOMIC_RELAXED);
 	nat_follow_probing(n);
 	lb_nat_rules_set_why(n->rules, why);
-	lb_nat_rules_renew_sources(n->rules, backends);
+	if (lb_nat_rules_renew_sources(n->rules, backends))
+		lb_nat_upkeep_retry(n->steady.upkeep);
 	lb_nat_rules_check_obstacles(n->rules);
 	__atomic_store_n(&config->closed, !n->open || n->obstacle, __ATOMIC_SEQ_CST);
 }
@@ -296,11 +299,12 @@ static void nat_on_host_timer(struct lb_timer *t)
 		nat_follow_host(n, RENEW_MAX);
 		nat_log_shortage(n);
 	}
-	if (n->backends_rerouted) {
+	/* Otherwise a backend's route tells whether its lease has to end. */
+	if (n->backends_rerouted && (n->unrouted_change || !n->open || lb_ip_rules_match_marks())) {
 		lb_nat_void_leases(n->nat);
 		lb_nat_upkeep_look(n->steady.upkeep);
 	}
-	n->rerouted = n->backends_rerouted = false;
+	n->rerouted = n->backends_rerouted = n->unrouted_change = false;
 	pthread_mutex_unlock(&n->lock);
 	lb_timer_start(n->thread.loop, t, CHECK_MS);
 }
@@ -323,6 +327,11 @@ static void nat_on_unreported_timer(struct lb_timer *t)
 	lb_timer_start(n->thread.loop, t, lb_nat_steady_check_ms(&n->steady));
 }
 
+static unsigned int nat_judge(struct lb_host_subscriber *s, const struct lb_change *c)
+{
+	return lb_nat_steady_judge(&lb_container_of(s, struct lb_nat_service, changes)->steady, c);
+}
+
 static void nat_on_changes(struct lb_host_subscriber *s, unsigned int subjects)
 {
 	struct lb_nat_service *n = lb_container_of(s, struct lb_nat_service, changes);
@@ -332,10 +341,9 @@ static void nat_on_changes(struct lb_host_subscriber *s, unsigned int subjects)
 	/* A new rule for connections to backends holds at once, not when their leases run out. */
 	if (subjects & LB_CHANGE_TC)
 		lb_nat_void_leases(n->nat);
-	else if (subjects & LB_CHANGE_FIREWALL)
-		lb_nat_steady_judge(&n->steady, &s->firewall);
-	if (subjects & LB_CHANGE_FILTERS) {
+	if (subjects & LB_CHANGE_FILTERS || s->judged) {
 		pthread_mutex_lock(&n->lock);
+		lb_nat_steady_act(&n->steady, s->judged);
 		nat_follow_firewall(n);
 		if (n->open && lb_nat_routes_lack_clamps(&n->routes))
 			nat_follow_host(n, LB_NAT_RENEW_ALL);
@@ -347,6 +355,7 @@ static void nat_on_changes(struct lb_host_subscriber *s, unsigned int subjects)
 	n->rerouted = true;
 	n->backends_rerouted |=
 		moved || lb_nat_backends_have_address_in(n->steady.backends, &s->scope);
+	n->unrouted_change |= moved || subjects & LB_CHANGE_IPSEC;
 	n->moved_ns = moved_ns;
 	/*
 	 * No client may be answered in plain text against a new policy, or by a dead gateway. Nor
@@ -470,6 +479,7 @@ int lb_nat_service_new(struct lb_nat_service **ret, struct lb_nat_env *env)
 	n->nat = env->nat;
 	n->host = lb_graft_table_host(env->table);
 	n->changes.fn = nat_on_changes;
+	n->changes.judge = nat_judge;
 	pthread_mutex_init(&n->lock, NULL);
 	lb_timer_init(&n->check, nat_on_host_timer);
 	lb_timer_init(&n->unreported, nat_on_unreported_timer);
@@ -477,6 +487,7 @@ int lb_nat_service_new(struct lb_nat_service **ret, struct lb_nat_env *env)
 	n->flows_seen = lb_nat_count(n->nat, LB_NAT_COUNT_UP_FLOWS);
 	env->trust->nat.answered = lb_nat_count(n->nat, LB_NAT_COUNT_ESTABLISHED);
 	err = lb_nat_steady_init(&n->steady, env->backends, env->flows);
+	n->firewall.trace = &n->steady.now;
 	if (!err)
 		err = lb_nat_rules_new(&n->rules, env);
 	if (!err)

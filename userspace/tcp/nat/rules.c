@@ -285,6 +285,7 @@ static void nat_end_lease(struct lb_nat_lease *lease)
 {
 	for (uint32_t i = 0; i < LB_NAT_SOURCES_MAX; i++)
 		__atomic_store_n(&lease->reached_ns[i], 0, __ATOMIC_RELAXED);
+	__atomic_store_n(&lease->kept, 0, __ATOMIC_SEQ_CST);
 	__atomic_store_n(&lease->granted_ns, 0, __ATOMIC_SEQ_CST);
 	__atomic_store_n(&lease->claimed_ns, 0, __ATOMIC_SEQ_CST);
 }
@@ -304,6 +305,22 @@ static void nat_follow_sources(const struct lb_nat_rules *n, struct nat_held *h)
 	nat_set_sources(n->env->nat, h, &found);
 	/* A worker may have earned the lease with the old sources meanwhile. */
 	nat_end_lease(lease);
+}
+
+/* Whether <found> leads to the backend from other addresses, or by another way, than before. */
+static bool nat_has_moved(struct lb_nat *nat, const struct nat_held *h,
+			  const struct nat_sources *found)
+{
+	const struct lb_nat_backend *entry = lb_nat_backend(nat, h->index);
+
+	for (uint32_t i = 0; i < found->count && i < entry->source_count; i++) {
+		struct lb_nat_source was = entry->source[i];
+
+		was.mtu = found->all[i].mtu;
+		if (memcmp(&was, &found->all[i], sizeof(was)) != 0)
+			return true;
+	}
+	return found->count != entry->source_count;
 }
 
 /* Tells the program whether the daemon can still help a client that has no try left. */
@@ -736,9 +753,10 @@ static struct nat_held *nat_held_from(const struct lb_nat_rules *n, struct nat_p
 
 /*
  * Renews the sources of the next backend from <at> on. False: there is none. The lock is free
- * while the kernel looks up routes, so that changes of health need not wait.
+ * while the kernel looks up routes, so that changes of health need not wait. Sets *moved if that
+ * ends the lease.
  */
-static bool nat_renew_next(struct lb_nat_rules *n, struct nat_position *at)
+static bool nat_renew_next(struct lb_nat_rules *n, struct nat_position *at, bool *moved)
 {
 	struct nat_held *h;
 	struct nat_sources found;
@@ -756,7 +774,12 @@ static bool nat_renew_next(struct lb_nat_rules *n, struct nat_position *at)
 	pthread_mutex_lock(&n->lock);
 	h = nat_held_from(n, at);
 	if (h && h->backend == copy.backend && h->sources == copy.sources) {
+		const bool ends = nat_has_moved(n->env->nat, h, &found);
+
+		if (ends)
+			nat_end_lease(lb_nat_lease(n->env->nat, h->index));
 		nat_set_sources(n->env->nat, h, &found);
+		*moved |= ends;
 		at->held++;
 	} else {
 		at->held = 0; /* the rule has other backends, or another order */
@@ -766,18 +789,20 @@ static bool nat_renew_next(struct lb_nat_rules *n, struct nat_position *at)
 	return true;
 }
 
-void lb_nat_rules_renew_sources(struct lb_nat_rules *n, uint32_t most)
+bool lb_nat_rules_renew_sources(struct lb_nat_rules *n, uint32_t most)
 {
 	const bool all = most == LB_NAT_RENEW_ALL;
 	/* Backends may change meanwhile, so even a whole round has a limit. */
 	uint32_t left = all ? 2 * LB_NAT_BACKENDS_MAX : most;
+	bool moved = false;
 
 	if (all)
 		n->renew = (struct nat_position){};
-	while (left && nat_renew_next(n, &n->renew))
+	while (left && nat_renew_next(n, &n->renew, &moved))
 		left--;
 	if (left)
 		n->renew = (struct nat_position){};
+	return moved;
 }
 
 void lb_nat_rules_set_why(struct lb_nat_rules *n, enum lb_why why)

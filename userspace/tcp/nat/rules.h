@@ -52,9 +52,9 @@ void lb_nat_rules_release(struct lb_nat_rules *n);
 #define LB_NAT_RENEW_ALL UINT32_MAX
 /*
  * Finds out anew how packets leave this host to the next <most> backends in turn, or to all of
- * them. One thread at a time.
+ * them. True: one has another way now, and its lease has ended. One thread at a time.
  */
-void lb_nat_rules_renew_sources(struct lb_nat_rules *n, uint32_t most);
+bool lb_nat_rules_renew_sources(struct lb_nat_rules *n, uint32_t most);
 /*
  * Notes whether net.ipv4.tcp_mtu_probing is set, for the next two functions. Returns how many rules
  * that keeps from the kernel. Any thread.

@@ -5,6 +5,7 @@
 #include <sys/param.h>
 
 #include "base/cleanup.h"
+#include "base/clock.h"
 #include "base/log.h"
 #include "host/cgroup.h"
 #include "kernel/cgroup_programs.h"
@@ -13,10 +14,102 @@
 #define CHECK_MIN_MS 100u
 #define CHECK_MAX_MS 1000u
 
-void lb_nat_steady_judge(const struct lb_nat_steady *s, const struct lb_scope *scope)
+/* The time in which the rules may return to what they were, and in which ufw usually does that. */
+#define CHANGING_NS        10000000000ull
+#define HANDSHAKES_WAIT_NS 2000000000ull
+/* Comparisons of addresses between two checks. Beyond them, every change concerns a backend. */
+#define COMPARED_MAX 4000000u
+
+enum { JUDGED_RULES = 1, JUDGED_MORE = 2 };
+
+static bool steady_concerns(void *steady, const struct lb_scope *scope)
 {
-	if (lb_nat_backends_have_address_in(s->backends, scope))
-		lb_nat_void_leases(s->nat);
+	struct lb_nat_steady *s = steady;
+
+	if (!scope->family || __atomic_load_n(&s->compared, __ATOMIC_RELAXED) > COMPARED_MAX)
+		return true;
+	__atomic_add_fetch(&s->compared, lb_nat_backends_used(s->backends), __ATOMIC_RELAXED);
+	return lb_nat_backends_have_address_in(s->backends, scope);
+}
+
+unsigned int lb_nat_steady_judge(struct lb_nat_steady *s, const struct lb_change *c)
+{
+	if (!steady_concerns(s, &c->scope))
+		return 0;
+	return c->only_rules ? JUDGED_RULES : JUDGED_MORE;
+}
+
+/* Whether the leases have ended, and only for changes of rules. */
+static bool steady_is_changing(const struct lb_nat_steady *s)
+{
+	return s->changing_ns &&
+	       s->ended_ns == __atomic_load_n(&lb_nat_terms(s->nat)->void_ns, __ATOMIC_SEQ_CST);
+}
+
+/* Ends all leases, and notes which have held under the rules in s->before. */
+static void steady_suspend(struct lb_nat_steady *s)
+{
+	const struct lb_nat_terms *terms = lb_nat_terms(s->nat);
+	const uint64_t void_ns = __atomic_load_n(&terms->void_ns, __ATOMIC_SEQ_CST);
+	const bool begins = !s->changing_ns, goes_on = steady_is_changing(s);
+
+	for (uint32_t i = 0; begins && i < lb_nat_backends_used(s->backends); i++) {
+		struct lb_nat_lease *lease = lb_nat_lease(s->nat, i);
+		const uint64_t granted_ns = __atomic_load_n(&lease->granted_ns, __ATOMIC_SEQ_CST);
+
+		__atomic_store_n(&lease->kept, granted_ns > void_ns, __ATOMIC_SEQ_CST);
+	}
+	lb_nat_void_leases(s->nat);
+	if (begins)
+		s->changing_ns = lb_clock_ns();
+	if (begins || goes_on)
+		s->ended_ns = __atomic_load_n(&terms->void_ns, __ATOMIC_SEQ_CST);
+}
+
+void lb_nat_steady_act(struct lb_nat_steady *s, unsigned int judged)
+{
+	if (judged)
+		steady_suspend(s);
+	if (judged & JUDGED_MORE)
+		s->ended_ns = 0;
+}
+
+static void steady_give_back(const struct lb_nat_steady *s)
+{
+	for (uint32_t i = 0; i < lb_nat_backends_used(s->backends); i++) {
+		struct lb_nat_lease *lease = lb_nat_lease(s->nat, i);
+
+		if (!__atomic_load_n(&lease->kept, __ATOMIC_SEQ_CST) || lease->transparent)
+			continue;
+		__atomic_store_n(&lease->granted_ns, s->ended_ns + 1, __ATOMIC_SEQ_CST);
+		/* Another thread may have ended the lease meanwhile. */
+		if (!__atomic_load_n(&lease->kept, __ATOMIC_SEQ_CST))
+			__atomic_store_n(&lease->granted_ns, 0, __ATOMIC_SEQ_CST);
+	}
+}
+
+/* Whether the last reading has found a change whose notification has not been judged yet. */
+static bool steady_is_ahead_of_reports(struct lb_nat_steady *s)
+{
+	return s->now.is_whole &&
+	       !lb_firewall_traces_agree(&s->before, &s->now, steady_concerns, s);
+}
+
+/* Gives the leases back if the rules are as before. <may_return>: only the rules decide that. */
+static void steady_follow_rules(struct lb_nat_steady *s, const struct lb_firewall *f,
+				bool may_return)
+{
+	if (steady_is_changing(s) && may_return &&
+	    lb_firewall_traces_agree(&s->before, &s->now, steady_concerns, s))
+		steady_give_back(s);
+	else if (steady_is_changing(s) && lb_clock_ns() < s->changing_ns + CHANGING_NS)
+		return;
+	s->changing_ns = 0;
+	if (s->before_generation == f->generation && s->before.is_whole)
+		return;
+	s->before_generation = f->generation;
+	lb_firewall_trace_copy(&s->before, &s->now);
+	s->before.is_whole &= !f->err;
 }
 
 /* Lets the upkeep look at the backends if they may need something new. */
@@ -52,7 +145,7 @@ void lb_nat_steady_check(struct lb_nat_steady *s, const struct lb_firewall *f, u
 	struct lb_nat_terms *terms = lb_nat_terms(s->nat);
 	const struct lb_firewall_steadiness firewall = lb_firewall_steadiness(f);
 	const char *cause = firewall.varies ? "the firewall's rules can change unreported" : NULL;
-	bool is_steady;
+	bool is_steady, is_scoped;
 
 	if (!cause && lb_cgroup_programs_see_connections(s->cgroup_fd))
 		cause = "a BPF program of its control group sees its connections";
@@ -61,15 +154,21 @@ void lb_nat_steady_check(struct lb_nat_steady *s, const struct lb_firewall *f, u
 		steady_log(s, cause);
 	lb_nat_upkeep_note_helpers(s->upkeep, firewall.helpers);
 	/* A rule that sets a helper may name a listener's address, which no scope is tested for. */
-	if ((is_steady && !s->is_steady) ||
-	    (f->generation != s->generation && (!reported || firewall.helpers)))
+	is_scoped = !firewall.helpers && !firewall.masks;
+	if (is_steady && !s->is_steady)
 		lb_nat_void_leases(s->nat);
+	else if (f->generation != s->generation &&
+		 (!reported || !is_scoped || steady_is_ahead_of_reports(s)))
+		steady_suspend(s);
+	steady_follow_rules(s, f, reported && is_steady && is_scoped && !f->err);
+	__atomic_store_n(&s->compared, 0, __ATOMIC_RELAXED);
 	s->generation = f->generation;
 	s->is_steady = is_steady;
 	if (is_steady && f->known)
 		__atomic_store_n(&terms->steady_ns, since_ns, __ATOMIC_SEQ_CST);
 	lb_nat_flows_note_counting(s->flows, firewall.counts);
-	steady_tell_upkeep(s);
+	if (!steady_is_changing(s) || lb_clock_ns() > s->changing_ns + HANDSHAKES_WAIT_NS)
+		steady_tell_upkeep(s);
 }
 
 uint64_t lb_nat_steady_check_ms(const struct lb_nat_steady *s)
@@ -92,4 +191,6 @@ void lb_nat_steady_fini(struct lb_nat_steady *s)
 {
 	lb_nat_upkeep_free(&s->upkeep);
 	lb_cleanup_close(&s->cgroup_fd);
+	lb_firewall_trace_free(&s->now);
+	lb_firewall_trace_free(&s->before);
 }

@@ -10,7 +10,7 @@
 #define LB_TCP_NAT_STEADY_H
 
 #include "host/firewall.h"
-#include "host/scope.h"
+#include "host/watch.h"
 #include "tcp/nat/flows.h"
 #include "tcp/nat/upkeep.h"
 
@@ -26,6 +26,12 @@ struct lb_nat_steady {
 	/* What the upkeep was last told of. */
 	uint64_t void_ns;
 	uint32_t changes, tracked;
+	/* For leases that may be given back. */
+	struct lb_firewall_trace now, before; /* of the last reading; of that with the leases */
+	uint32_t before_generation;
+	uint64_t changing_ns; /* when the rules began to differ from <before>; 0: they have not */
+	uint64_t ended_ns;    /* lb_nat_terms.void_ns after their last change */
+	uint32_t compared;    /* atomic: addresses that were compared since the last check */
 };
 
 /* The arguments must live longer. Returns 0 or -errno; lb_nat_steady_fini() follows in any case. */
@@ -33,11 +39,13 @@ int lb_nat_steady_init(struct lb_nat_steady *s, struct lb_nat_backends *backends
 		       struct lb_nat_flows *flows);
 void lb_nat_steady_fini(struct lb_nat_steady *s);
 
-/* Ends the leases if a change of nftables within <scope> may concern a backend. Any thread. */
-void lb_nat_steady_judge(const struct lb_nat_steady *s, const struct lb_scope *scope);
+/* Returns bits that say whether and how a change of nftables may concern a backend. Any thread. */
+unsigned int lb_nat_steady_judge(struct lb_nat_steady *s, const struct lb_change *c);
+/* Ends the leases if such bits call for it. */
+void lb_nat_steady_act(struct lb_nat_steady *s, unsigned int judged);
 /*
- * Checks the host, whose firewall <f> was found up to date after <since_ns>. <reported>: its last
- * change has been judged.
+ * Checks the host, whose firewall <f> was found up to date after <since_ns>, and has the trace
+ * s->now. <reported>: its last change has been judged.
  */
 void lb_nat_steady_check(struct lb_nat_steady *s, const struct lb_firewall *f, uint64_t since_ns,
 			 bool reported);

@@ -28,6 +28,11 @@
 #define IN_USE_NS (60 * SECOND_NS)
 /* ...when its lease is this old, because the daemon cannot see every cause of a refusal. */
 #define DISTRUST_NS (60 * SECOND_NS)
+/* One more SYN must not bring it to a limit of its firewall, so it first needs a quiet round. */
+#define QUIET_NS (9 * SECOND_NS)
+/* If no handshake follows within this time and so many clients, a client earns the next lease. */
+#define EXPIRY_NS      (170 * SECOND_NS)
+#define EXPIRY_CLIENTS 20u
 /*
  * The pause between two handshakes with one backend, which doubles while they follow each other.
  * Its firewall may count SYNs: `ufw limit` refuses the sixth in 30 seconds, and all that follow.
@@ -210,6 +215,7 @@ static bool upkeep_is_due(struct lb_nat_upkeep *u, uint32_t index, uint64_t used
 	const struct lb_nat_terms *terms = lb_nat_terms(u->nat);
 	const struct lb_nat_lease *lease = lb_nat_lease(u->nat, index);
 	const uint64_t granted_ns = __atomic_load_n(&lease->granted_ns, __ATOMIC_RELAXED);
+	const uint64_t proven_ns = __atomic_load_n(&lease->proven_ns, __ATOMIC_RELAXED);
 
 	/* A lease that does not last is not worth a SYN. */
 	if (terms->lease_ns < LEASE_MIN_NS || !lb_nat_is_steady(terms, now_ns) ||
@@ -219,8 +225,30 @@ static bool upkeep_is_due(struct lb_nat_upkeep *u, uint32_t index, uint64_t used
 		return !__atomic_load_n(&u->helpers, __ATOMIC_RELAXED) &&
 		       lease->tried_ns <=
 			       MAX(terms->void_ns, __atomic_load_n(&u->retry_ns, __ATOMIC_RELAXED));
-	return used_ns && used_ns + IN_USE_NS > now_ns &&
-	       granted_ns + MAX(terms->lease_ns, DISTRUST_NS) < now_ns;
+	return used_ns && used_ns + IN_USE_NS > now_ns && lease->busy_ns + QUIET_NS <= now_ns &&
+	       proven_ns + MAX(terms->lease_ns, DISTRUST_NS) < now_ns;
+}
+
+/* Notes the new connections of the entry <index>, and ends a lease that no handshake renews. */
+static void upkeep_note_clients(struct lb_nat_upkeep *u, uint32_t index, uint64_t now_ns)
+{
+	const uint64_t trust_ns = MAX(lb_nat_terms(u->nat)->lease_ns, DISTRUST_NS);
+	struct lb_nat_lease *lease = lb_nat_lease(u->nat, index);
+	const uint64_t proven_ns = __atomic_load_n(&lease->proven_ns, __ATOMIC_RELAXED);
+	const uint32_t cursor =
+		__atomic_load_n(&lb_nat_backend(u->nat, index)->cursor, __ATOMIC_RELAXED);
+
+	if (cursor == lease->cursor)
+		return;
+	lease->cursor = cursor;
+	lease->busy_ns = now_ns;
+	if (lease->due_ns <= proven_ns + trust_ns) {
+		lease->due_ns = now_ns;
+		lease->due_cursor = cursor;
+	} else if (lease->due_ns + EXPIRY_NS < now_ns &&
+		   cursor - lease->due_cursor >= EXPIRY_CLIENTS) {
+		__atomic_store_n(&lease->granted_ns, 0, __ATOMIC_SEQ_CST);
+	}
 }
 
 /* False: the round has to wait. */
@@ -232,7 +260,10 @@ static bool upkeep_visit(struct lb_nat_upkeep *u, uint32_t index, uint64_t now_n
 	const uint32_t all = lb_nat_backends_count(u->backends);
 	const uint32_t ready = MAX(all > READY_MAX ? u->was_ready : all, 1);
 
-	if ((all > READY_MAX && (!used_ns || used_ns + READY_NS < now_ns)) ||
+	if (used_ns && used_ns + IN_USE_NS > now_ns)
+		upkeep_note_clients(u, index, now_ns);
+	if (u->ready >= READY_MAX ||
+	    (all > READY_MAX && (!used_ns || used_ns + READY_NS < now_ns)) ||
 	    !lb_nat_backends_is_current(u->backends, index))
 		return true;
 	/* Only a client has the port or the address that these two kinds need. */
@@ -262,7 +293,7 @@ static void upkeep_on_round(struct lb_timer *t)
 
 	if (!u->at)
 		u->claims_max = upkeep_claims_max();
-	for (; u->at < lb_nat_backends_used(u->backends) && u->ready < READY_MAX &&
+	for (; u->at < lb_nat_backends_used(u->backends) &&
 	       !__atomic_load_n(&lb_nat_config(u->nat)->closed, __ATOMIC_RELAXED);
 	     u->at++) {
 		if (u->ready == enough)
