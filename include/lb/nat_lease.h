@@ -17,8 +17,8 @@
  *
  * UPKEEP. So that no client has to earn a lease, the daemon sends backends a SYN of its own, and
  * resets the connection before it is complete (tcp/nat/upkeep.h). It does so only where leases
- * last: for a new backend, after a change, and now and then for one with a few clients. The lease of
- * a busier one ends after some minutes, and a client earns the next. It also renews claims.
+ * last: for a new backend, after a change, and now and then for one with a few clients. The lease
+ * of a busier one ends after some minutes, and a client earns the next. It also renews claims.
  *
  * MARKS. The program marks each backend that it selects, so the daemon need not look at the others.
  * While there are no flows the daemon dozes, and the first mark wakes it up.
