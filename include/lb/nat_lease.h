@@ -142,11 +142,12 @@ struct lb_nat_lease {
 	__u64 pause_ns; /* ...and how long the next one has to wait */
 	/* The rest is for the daemon too. */
 	__u64 proven_ns; /* like <granted_ns>, but a lease that is given back keeps it */
+	__u64 earned_ns; /* when that connection was complete */
 	__u64 busy_ns;   /* when UPKEEP last found that the backend has had new connections */
 	__u64 due_ns;    /* when it first found that with a lease that was too old */
 	__u32 cursor, due_cursor; /* lb_nat_backend.cursor at these two times */
 	__u32 kept;               /* 1: it held when the firewall began to change, see STEADY */
-	__u32 pads[3];
+	__u32 pad;
 };
 
 /* How long the lease <l> lasts; 0: its backend needs none. */

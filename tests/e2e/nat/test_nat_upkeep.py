@@ -11,7 +11,7 @@ import pytest
 
 from lbtest import shipped
 from lbtest.clients import address
-from lbtest.nat import BACK, LISTEN, addr, ask, leased, names, nat_rule, says_its_port, serve
+from lbtest.nat import BACK, LISTEN, Busy, addr, ask, leased, names, nat_rule, says_its_port, serve
 from lbtest.net import BACKEND, BACKEND_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
 from lbtest.settling import ROUTES_SETTLE, skip_address_detection, wait_followed
@@ -123,6 +123,7 @@ def test_rules_that_are_written_anew_give_the_leases_back(net, leased, serve):
     serve(0)
     with net.nft(LB, FIREWALL):
         d = start(leased)
+        time.sleep(LEASE)  # a lease counts as safe when a check has followed it
         before = handshakes(net)
         for stranger in ("1.2.3.4", "203.0.113.1"):
             nft(net, "flush chain inet l4e in")
@@ -144,11 +145,41 @@ def test_a_ban_holds_although_the_other_rules_come_back(net, leased, serve, ban)
     with net.nft(LB, FIREWALL):
         d = leased(nat_rule([addr()], retries=0, timeouts={"connect_ms": 200}), lease_ms=3600000)
         assert paths(net, d, 1) == {("nat", "none")}
+        time.sleep(1.1)  # a lease counts as safe when a check has followed it
         for step in ("flush chain inet l4e in", ban, IN):
             nft(net, step)
             wait_followed(d.pid)
         assert names(ask(net)) != ["0"]
         nft(net, "add chain inet l4e in { policy accept; }; flush chain inet l4e in")
+        d.stop()
+
+
+def test_a_lease_from_a_moment_without_its_ban_does_not_come_back(net, leased, serve):
+    ban = f"add rule inet l4e out tcp dport {BACK} reject with tcp reset"
+    serve(0)
+    with net.nft(LB, "chain out { type filter hook output priority 0; }"):
+        nft(net, ban)
+        d = start(leased)
+        for _ in range(10):
+            with Busy(net, 1) as busy:
+                busy.wait_more(5)
+                nft(net, "flush chain inet l4e out")
+                nft(net, ban)
+            wait_followed(d.pid)
+            assert names(ask(net)) != ["0"]
+        d.stop()
+
+
+@pytest.mark.parametrize("other", [[addr(1)], [TO]], ids=["port", "no_port"])
+def test_a_series_of_bans_ends_no_lease(net, leased, serve, other):
+    serve(0)
+    with net.nft(LB, "chain in { type filter hook input priority 0; }"):
+        d = leased(nat_rule([addr()]), nat_rule(other, "other", LISTEN + 1))
+        time.sleep(1.6)
+        run(*net.inside(LB), "sh", "-ec",
+            "for i in $(seq 40); do nft insert rule inet l4e in ip saddr 9.9.9.$i drop; done")
+        wait_followed(d.pid)
+        assert paths(net, d, 1) == {("nat", "none")}
         d.stop()
 
 

@@ -208,6 +208,7 @@ bool lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int client_fd, 
 	earned = tuple.transparent ? began_ns
 				   : lease_note_source(lease, shared, tuple.daddr, began_ns);
 	if (earned > granted) {
+		__atomic_store_n(&lease->earned_ns, lb_clock_ns(), __ATOMIC_SEQ_CST);
 		__atomic_store_n(&lease->proven_ns, earned, __ATOMIC_RELAXED);
 		__atomic_store_n(&lease->granted_ns, earned, __ATOMIC_SEQ_CST);
 	}

@@ -23,8 +23,9 @@ void lb_nat_plain_ports_follow(struct lb_nat *nat, struct lb_firewall *f, unsign
 {
 	bool known = questions & LB_FIREWALL_PORTS && !lb_iptables_has_rules();
 	struct lb_nat_terms *terms = lb_nat_terms(nat);
-	struct lb_port_set ports;
+	struct lb_port_set ports, before;
 
+	memcpy(before.words, terms->plain, sizeof(before.words));
 	if (lb_firewall_is_outdated(f, known ? questions : questions & ~LB_FIREWALL_PORTS)) {
 		if (known)
 			memset(terms->plain, 0, sizeof(terms->plain));
@@ -37,10 +38,11 @@ void lb_nat_plain_ports_follow(struct lb_nat *nat, struct lb_firewall *f, unsign
 	known = known && !lb_ip_rules_add_ports(&ports);
 	for (size_t i = 0; i < LB_ARRAY_SIZE(ports.words); i++)
 		ports.words[i] = known ? ~ports.words[i] : 0;
-	if (!memcmp(terms->plain, ports.words, sizeof(terms->plain)))
-		return;
 	/* A lease may be from a port that is special now. Without plain ports, none is earned. */
-	memset(terms->plain, 0, sizeof(terms->plain));
-	lb_nat_void_leases(nat);
-	memcpy(terms->plain, ports.words, sizeof(terms->plain));
+	if (memcmp(before.words, ports.words, sizeof(ports.words)) != 0) {
+		memset(terms->plain, 0, sizeof(terms->plain));
+		lb_nat_void_leases(nat);
+	}
+	if (memcmp(terms->plain, ports.words, sizeof(terms->plain)) != 0)
+		memcpy(terms->plain, ports.words, sizeof(terms->plain));
 }

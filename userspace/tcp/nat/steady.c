@@ -46,7 +46,10 @@ static bool steady_is_changing(const struct lb_nat_steady *s)
 	       s->ended_ns == __atomic_load_n(&lb_nat_terms(s->nat)->void_ns, __ATOMIC_SEQ_CST);
 }
 
-/* Ends all leases, and notes which have held under the rules in s->before. */
+/*
+ * Ends all leases, and notes which have held under the rules in s->before. A young one may have
+ * been earned after the change, while a ban was missing for a moment.
+ */
 static void steady_suspend(struct lb_nat_steady *s)
 {
 	const struct lb_nat_terms *terms = lb_nat_terms(s->nat);
@@ -56,8 +59,10 @@ static void steady_suspend(struct lb_nat_steady *s)
 	for (uint32_t i = 0; begins && i < lb_nat_backends_used(s->backends); i++) {
 		struct lb_nat_lease *lease = lb_nat_lease(s->nat, i);
 		const uint64_t granted_ns = __atomic_load_n(&lease->granted_ns, __ATOMIC_SEQ_CST);
+		const uint64_t earned_ns = __atomic_load_n(&lease->earned_ns, __ATOMIC_SEQ_CST);
 
-		__atomic_store_n(&lease->kept, granted_ns > void_ns, __ATOMIC_SEQ_CST);
+		__atomic_store_n(&lease->kept, granted_ns > void_ns && earned_ns < s->settled_ns,
+				 __ATOMIC_SEQ_CST);
 	}
 	lb_nat_void_leases(s->nat);
 	if (begins)
@@ -89,9 +94,9 @@ static void steady_give_back(const struct lb_nat_steady *s)
 }
 
 /* Whether the last reading has found a change whose notification has not been judged yet. */
-static bool steady_is_ahead_of_reports(struct lb_nat_steady *s)
+static bool steady_is_ahead_of_reports(struct lb_nat_steady *s, const struct lb_firewall *f)
 {
-	return s->now.is_whole &&
+	return !f->err && s->now.is_whole &&
 	       !lb_firewall_traces_agree(&s->before, &s->now, steady_concerns, s);
 }
 
@@ -104,12 +109,12 @@ static void steady_follow_rules(struct lb_nat_steady *s, const struct lb_firewal
 		steady_give_back(s);
 	else if (steady_is_changing(s) && lb_clock_ns() < s->changing_ns + CHANGING_NS)
 		return;
+	s->before.is_whole &= !s->changing_ns;
 	s->changing_ns = 0;
-	if (s->before_generation == f->generation && s->before.is_whole)
+	if (f->err || (s->before_generation == f->generation && s->before.is_whole))
 		return;
 	s->before_generation = f->generation;
 	lb_firewall_trace_copy(&s->before, &s->now);
-	s->before.is_whole &= !f->err;
 }
 
 /* Lets the upkeep look at the backends if they may need something new. */
@@ -158,10 +163,12 @@ void lb_nat_steady_check(struct lb_nat_steady *s, const struct lb_firewall *f, u
 	if (is_steady && !s->is_steady)
 		lb_nat_void_leases(s->nat);
 	else if (f->generation != s->generation &&
-		 (!reported || !is_scoped || steady_is_ahead_of_reports(s)))
+		 (!reported || !is_scoped || steady_is_ahead_of_reports(s, f)))
 		steady_suspend(s);
 	steady_follow_rules(s, f, reported && is_steady && is_scoped && !f->err);
 	__atomic_store_n(&s->compared, 0, __ATOMIC_RELAXED);
+	if (f->generation == s->generation && !f->err && !reported && !s->changing_ns)
+		s->settled_ns = since_ns;
 	s->generation = f->generation;
 	s->is_steady = is_steady;
 	if (is_steady && f->known)

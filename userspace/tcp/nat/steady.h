@@ -29,6 +29,7 @@ struct lb_nat_steady {
 	/* For leases that may be given back. */
 	struct lb_firewall_trace now, before; /* of the last reading; of that with the leases */
 	uint32_t before_generation;
+	uint64_t settled_ns;  /* all changes before this time have been judged */
 	uint64_t changing_ns; /* when the rules began to differ from <before>; 0: they have not */
 	uint64_t ended_ns;    /* lb_nat_terms.void_ns after their last change */
 	uint32_t compared;    /* atomic: addresses that were compared since the last check */
