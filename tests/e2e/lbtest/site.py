@@ -28,6 +28,7 @@ Host is a Net whose sides are all the same, so peer.py, talk.py and backends.py 
 """
 import collections
 import contextlib
+import functools
 import itertools
 import os
 import signal
@@ -123,6 +124,9 @@ class Host(Net):
         """Sets {key below `net`: value}."""
         self.call(None, lambda: [Path("/proc/sys/net", *key.split(".")).write_text(str(value))
                                  for key, value in values.items()])
+
+    def lacks_socket(self, peer):
+        return not self.run("ss", "-Htn", "dst", peer).stdout
 
     def has(self, address):
         """Whether the host has this address and takes packets for it."""
@@ -519,6 +523,12 @@ class Site(Net):
             return found
         wait_until(lambda: not astray(), 20, lambda: f"flows are on their paths: {astray()}",
                    every=0.1)
+        # A graft keeps its sockets for some milliseconds, and cannot change its node meanwhile.
+        grafts = [f for f in flows if f.kind == "graft"]
+        for flow, nodes in self.live(grafts).items() if grafts else ():
+            for node, seen in nodes.items():
+                wait_until(functools.partial(node.lacks_socket, seen["client"]), 20,
+                           f"{flow} has lost its sockets")
         if at and routed:
             self.route(*routed)
         return flows
