@@ -656,9 +656,9 @@ def passive_health(s):
     s.expect("A B " * 2, **ANY)
     s.servers["A"].close()
     s.also = {"retry"}
-    # The daemon learns of failures on the path nat at its next look, so more clients may try A.
-    s.expect("B " * 4, syns=range(6, 9) if s.acceleration == "auto" else 6)
-    wait_up(s, 1)
+    s.expect("B B", syns=4)
+    wait_up(s, 1)  # another thread ejects it
+    s.expect("B B", syns=2)
     s.serve("A")
     s.expect("B B B")
     # The ejected backend is the last resort, also for the next daemon, and so returns.

@@ -185,6 +185,8 @@ def a_client_that_keeps_sending_outlives_an_outage_and_is_grafted_again(s):
     s.start(timeouts={"idle_ms": 4000 * PATIENCE})
     client = s.hold()
     count = 10 * PATIENCE
+    # A backend that missed the client's delayed ACK would repeat its data, and so seem to answer.
+    wait_until(lambda: not s.flow_of(client)["in_flight_down"], 5, "the ACK has passed", 0.01)
     with s.net.nft(BACKEND, "chain c { type filter hook input priority 0; ip protocol tcp drop; }"):
         for _ in range(count):
             client.conn.sendall(b".")
