@@ -38,7 +38,8 @@ static void legacy_visit(const struct nf_hook_entries *hooks, void *visit, struc
 	const __u32 count = hooks ? BPF_CORE_READ(hooks, num_hook_entries) : 0;
 
 	/* As nf_hook_entries_get_hook_ops() does. */
-	w->ops = (const void *)hooks->hooks + count * bpf_core_type_size(struct nf_hook_entry);
+	w->ops = (const void *)((const char *)hooks->hooks +
+				(__u64)count * bpf_core_type_size(struct nf_hook_entry));
 	bpf_loop(count < HOOKS_MAX ? count : HOOKS_MAX, visit, w, 0);
 }
 
