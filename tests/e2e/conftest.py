@@ -22,6 +22,7 @@ from lbtest import machine, net as nets, threads, udp as udps, xdp as xdps
 from lbtest.certs import Authority
 from lbtest.daemon import LOSSY, NO_LEASE, PROGRAM, Daemon, rule
 from lbtest.grafting import Grafting, bad_checksums
+from lbtest.kernel_log import KernelLog
 from lbtest.net import BACKEND_ADDR, LB_ADDR
 from lbtest.peer import PEER
 from lbtest.process import wait_until
@@ -111,14 +112,20 @@ def no_thread_waits_on_a_closed_descriptor(reported_threads):
         reported_threads.update(find_new())
 
 
-@pytest.fixture(autouse=True)
-def kernel_log_stays_clean(tmp_path_factory, worker_id):
+@pytest.fixture(scope="session", name="kernel_log")
+def open_kernel_log(tmp_path_factory, worker_id):
+    """One reader serves all tests of a process, because a warning may span the end of a test."""
     base = tmp_path_factory.getbasetemp()
-    log = machine.KernelLog((base if worker_id == "master" else base.parent) / "kernel-log-told")
-    yield
-    complaints = log.complaints()
+    log = KernelLog((base if worker_id == "master" else base.parent) / "kernel-log-told")
+    yield log
     log.close()
-    assert not complaints, "\n".join(complaints)
+
+
+@pytest.fixture(autouse=True)
+def kernel_log_stays_clean(kernel_log):
+    yield
+    complaint = kernel_log.complaint()
+    assert not complaint, complaint
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ Helpers of the end-to-end tests. The most important modules:
     backends servers in threads of the test; acceptor has their accept loop
     udp      UDP clients, backends and rules, on each path
     site     several nodes that share an address; talkers has their clients
-    machine  the kernel log, memory and descriptors
+    machine  the host's memory and descriptors; kernel_log reads its warnings
     bpf      the BPF objects of a daemon
 
 No test file imports another. Tests that several files run are in rows/ and scenarios/.

@@ -1,88 +1,18 @@
 # SPDX-License-Identifier: MIT
-"""The state of the host: warnings in the kernel log, pins, memory, file descriptors."""
+"""The state of the host: pins, memory, file descriptors."""
 import contextlib
 import ctypes
-import errno
-import fcntl
 import os
 import re
 import shutil
 import subprocess
 import time
 import timeit
-import warnings
 from pathlib import Path
 
 from .process import run
 
 BPFFS = Path("/sys/fs/bpf")
-
-_COMPLAINT = re.compile(
-    r"recvmsg seq #|WARNING:|BUG:|Oops|Call Trace|general protection|refcount_t:|use-after-free"
-    r"|hung task|blocked for more than|soft lockup|segfault|traps:|Out of memory|TCP: .*bug", re.I)
-
-# A fault of the kernel's sockmap that we can only make rare (docs/internals/architecture.md). The
-# kernel warns only once after its boot, so Lane.miscounted() tests the daemon's precautions. The
-# other warnings of this function differ only by their line, which depends on the kernel.
-_MISCOUNT = re.compile(r"WARNING:.* inet_sock_destruct\+")
-
-# Lines of the kernel log that are at most this far apart belong to the same event.
-TOGETHER_US = 1000000
-
-
-def is_first_to_tell(told, at):
-    """
-    Whether this process is the first to report an event of the kernel log at time <at> (us). All
-    tests that run in parallel see the event, but only one of them shall fail. <told> is a file that
-    they share.
-    """
-    with open(told, "a+") as file:
-        fcntl.flock(file, fcntl.LOCK_EX)
-        file.seek(0)
-        for line in file:
-            pid, when = map(int, line.split())
-            if abs(when - at) < TOGETHER_US:
-                return pid == os.getpid()
-        file.write(f"{os.getpid()} {at}\n")
-        return True
-
-
-class KernelLog:
-    """Reads new lines of the kernel log. <told>: see is_first_to_tell()."""
-
-    def __init__(self, told):
-        self.told = told
-        self.fd = os.open("/dev/kmsg", os.O_RDONLY | os.O_NONBLOCK)
-        os.lseek(self.fd, 0, os.SEEK_END)
-
-    def complaints(self):
-        """Warnings and errors since the last call that no other test has reported."""
-        found, miscount = [], False
-        while True:
-            try:
-                record = os.read(self.fd, 8192).decode(errors="replace")
-            except BlockingIOError:
-                return found
-            except OSError as e:
-                # EPIPE: the kernel has overwritten lines; the next read continues behind the gap.
-                if e.errno != errno.EPIPE:
-                    raise
-                continue
-            head, _, text = record.partition(";")
-            text = text.strip()
-            if _MISCOUNT.search(text):
-                miscount = True
-                warnings.warn(f"sockmap has miscounted a socket's memory: {text}")
-                continue
-            if miscount and text == "Call Trace:":
-                miscount = False
-                continue
-            # The head is "priority,number,microseconds,flags".
-            if _COMPLAINT.search(text) and is_first_to_tell(self.told, int(head.split(",")[2])):
-                found.append(text)
-
-    def close(self):
-        os.close(self.fd)
 
 
 def mount_bpffs():
