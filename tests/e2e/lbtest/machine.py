@@ -110,3 +110,16 @@ def memory():
     tcp = re.search(r"^TCP:.* mem (\d+)", Path("/proc/net/sockstat").read_text(), re.M)
     return {"used": info["MemTotal"] - other - sum(map(int, kept)) * page,
             "slab": info["SUnreclaim"], "tcp": int(tcp.group(1)) * page}
+
+
+def lasting_memory():
+    """
+    The least of memory() during a second. With free page reporting, a virtual machine takes up to
+    128 MiB from its free lists while its host discards them (mm/page_reporting.c). That takes tens
+    of milliseconds, every two seconds.
+    """
+    readings = []
+    for _ in range(20):
+        readings.append(memory())
+        time.sleep(0.05)
+    return {kind: min(reading[kind] for reading in readings) for kind in readings[0]}

@@ -4,8 +4,8 @@ Backpressure: a reader that does not read stalls its sender, and costs a bounded
 continue when TCP is short of memory, and the kernel counts the memory of each socket correctly.
 
 As nothing is read, the bytes that the sender got rid of are exactly the bytes stored, whatever else
-the machine does. MemAvailable, which other processes change too, gets three tries. Some tests
-change net.ipv4.tcp_mem for seconds; a guard process restores it in any case.
+the machine does. Some tests change net.ipv4.tcp_mem for seconds; a guard process restores it in any
+case.
 """
 import os
 
@@ -24,11 +24,11 @@ LIMIT = 16 << 20  # per flow
 
 def growth(lane, server, client):
     """(the exchange, {kind of memory: growth in bytes}), measured when no more bytes move."""
-    before = machine.memory()
+    before = machine.lasting_memory()
     rss = machine.process_rss(lane.daemon.pid)
     with lane.open(server, client, count=FLOWS) as exchange:
         exchange.wait_holding()
-        after = machine.memory()
+        after = machine.lasting_memory()
         grown = {kind: after[kind] - before[kind] for kind in before}
         grown["process"] = machine.process_rss(lane.daemon.pid) - rss
         assert lane.daemon.process.alive()
