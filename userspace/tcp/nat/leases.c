@@ -155,8 +155,7 @@ uint32_t lb_nat_lease_obstacle(struct lb_nat *nat, const struct lb_backend *b, b
 	return lb_nat_is_leased(terms, lease, lb_clock_ns()) ? 0 : LB_NAT_COUNT_UP_LEASE;
 }
 
-/* Ends <lease> if it is from before <ns>. */
-static void lease_end(struct lb_nat_lease *lease, uint64_t ns)
+void lb_nat_lease_end(struct lb_nat_lease *lease, uint64_t ns)
 {
 	__u64 granted = __atomic_load_n(&lease->granted_ns, __ATOMIC_RELAXED);
 
@@ -173,7 +172,7 @@ void lb_nat_lease_revoke(struct lb_nat *nat, const struct lb_backend *b, uint64_
 	const struct lb_nat_backend *shared = __atomic_load_n(&b->nat, __ATOMIC_ACQUIRE);
 
 	if (shared)
-		lease_end(lease_of(nat, shared), began_ns);
+		lb_nat_lease_end(lease_of(nat, shared), began_ns);
 }
 
 bool lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int client_fd, int fd,
