@@ -17,7 +17,6 @@
 #include <linux/xfrm.h>
 
 #include "base/cleanup.h"
-#include "host/firewall_scope.h"
 #include "host/netlink_ask.h"
 #include "host/nftables.h"
 #include "host/route_message.h"
@@ -28,6 +27,8 @@
 #define RTMGRP_NEXTHOP (1u << (RTNLGRP_NEXTHOP - 1))
 /* Room for some thousand notifications: each busy neighbour causes three in half a minute. */
 #define NEIGHBOURS_BYTES (2 << 20)
+/* The kernel reports a list of bans all at once, with about 100 bytes for each element. */
+#define FIREWALL_BYTES (4 << 20)
 
 void lb_changes_add(struct lb_changes *to, unsigned int subject, const struct lb_scope *scope)
 {
@@ -91,14 +92,13 @@ static bool watch_parse_tc(const struct nlmsghdr *n, struct lb_change *c)
 	return true;
 }
 
-/* NFT_MSG_NEWGEN only ends a change, whose rules and elements have had messages of their own. */
 static bool watch_parse_firewall(const struct nlmsghdr *n, struct lb_change *c)
 {
 	const uint16_t type = NFNL_MSG_TYPE(n->nlmsg_type);
 
 	c->only_rules = type == NFT_MSG_NEWRULE || type == NFT_MSG_DELRULE ||
 			type == NFT_MSG_NEWCHAIN || type == NFT_MSG_DELCHAIN;
-	return type != NFT_MSG_NEWGEN;
+	return true;
 }
 
 /* In the order of the bits of LB_CHANGE_*. */
@@ -128,6 +128,15 @@ static int watch_add_fd(const struct lb_host_watch *w, int fd)
 	return epoll_ctl(w->fd, EPOLL_CTL_ADD, fd, &e) ? -errno : 0;
 }
 
+/* Without CAP_NET_ADMIN, net.core.rmem_max is the limit. */
+static void watch_enlarge(struct mnl_socket *s, int bytes)
+{
+	const int fd = mnl_socket_get_fd(s);
+
+	if (setsockopt(fd, SOL_SOCKET, SO_RCVBUFFORCE, &bytes, sizeof(bytes)))
+		(void)setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &bytes, sizeof(bytes));
+}
+
 /* Opens the socket of <subject> if it is wanted and missing. 0 or -errno. */
 static int watch_open_socket(struct lb_host_watch *w, unsigned int subject)
 {
@@ -138,6 +147,10 @@ static int watch_open_socket(struct lb_host_watch *w, unsigned int subject)
 	if (!(w->subjects & subject) || w->sockets[i] || (firewall && !lb_nftables_is_loaded()))
 		return 0;
 	r = lb_netlink_listen(sources[i].bus, sources[i].groups, &s);
+	if (!r && firewall) {
+		watch_enlarge(s, FIREWALL_BYTES);
+		w->memo = (struct lb_firewall_memo){};
+	}
 	if (!r)
 		r = watch_add_fd(w, mnl_socket_get_fd(s));
 	if (!r)
@@ -149,23 +162,19 @@ static int watch_open_socket(struct lb_host_watch *w, unsigned int subject)
 int lb_host_watch_neighbours(const struct lb_host_watch *w)
 {
 	struct mnl_socket *s = w ? w->sockets[__builtin_ctz(LB_CHANGE_NEIGHBOURS)] : NULL;
-	int group = RTNLGRP_NEIGH, bytes = NEIGHBOURS_BYTES;
+	int group = RTNLGRP_NEIGH;
 
 	if (!s)
 		return -ENOTCONN;
-	/* Without CAP_NET_ADMIN, net.core.rmem_max is the limit. */
-	if (setsockopt(mnl_socket_get_fd(s), SOL_SOCKET, SO_RCVBUFFORCE, &bytes, sizeof(bytes)))
-		(void)setsockopt(mnl_socket_get_fd(s), SOL_SOCKET, SO_RCVBUF, &bytes,
-				 sizeof(bytes));
+	watch_enlarge(s, NEIGHBOURS_BYTES);
 	return mnl_socket_setsockopt(s, NETLINK_ADD_MEMBERSHIP, &group, sizeof(group)) ? -errno : 0;
 }
 
 /* --- reading ---------------------------------------------------------------------------------- */
 
 struct reading {
-	const struct lb_host_watch *w;
+	struct lb_host_watch *w;
 	unsigned int source;
-	struct lb_firewall_memo memo;
 };
 
 static void watch_tell(const struct lb_host_watch *w, const struct lb_change *c)
@@ -175,6 +184,21 @@ static void watch_tell(const struct lb_host_watch *w, const struct lb_change *c)
 			r->fn(r->arg, c);
 }
 
+/* Finds the scope of <c>, a change of the firewall. False: <n> tells no change by itself. */
+static bool watch_scope_firewall(struct lb_firewall_memo *memo, const struct nlmsghdr *n,
+				 struct lb_change *c)
+{
+	const bool was_open = memo->is_open;
+
+	/* An open interval that has no end concerns all addresses, and <c> stands for it too. */
+	c->only_rules &= !was_open;
+	if (NFNL_MSG_TYPE(n->nlmsg_type) != NFT_MSG_NEWGEN)
+		return lb_firewall_scope_of(n, memo, &c->scope);
+	/* This only ends a transaction, whose rules and elements have had messages of their own. */
+	*memo = (struct lb_firewall_memo){};
+	return was_open;
+}
+
 static int watch_on_message(const struct nlmsghdr *n, void *arg)
 {
 	struct reading *of = arg;
@@ -182,13 +206,8 @@ static int watch_on_message(const struct nlmsghdr *n, void *arg)
 
 	if (sources[of->source].parse && !sources[of->source].parse(n, &c))
 		return MNL_CB_OK;
-	if (c.subject == LB_CHANGE_FIREWALL) {
-		/* The open interval has no end, and then this change stands for it too. */
-		c.only_rules &= !of->memo.is_open;
-		if (!lb_firewall_scope_of(n, &of->memo, &c.scope))
-			return MNL_CB_OK;
-	}
-	watch_tell(of->w, &c);
+	if (c.subject != LB_CHANGE_FIREWALL || watch_scope_firewall(&of->w->memo, n, &c))
+		watch_tell(of->w, &c);
 	return MNL_CB_OK;
 }
 
@@ -199,10 +218,11 @@ void lb_host_watch_read(struct lb_host_watch *w)
 	for (unsigned int i = 0; i < LB_CHANGE_SUBJECTS; i++) {
 		struct reading of = {w, i};
 
-		if (w->sockets[i] && !lb_netlink_hear(w->sockets[i], watch_on_message, &of))
-			watch_tell(w, &(struct lb_change){.subject = 1u << i, .lost = true});
-		else if (of.memo.is_open)
-			watch_tell(w, &(struct lb_change){.subject = 1u << i});
+		if (!w->sockets[i] || lb_netlink_hear(w->sockets[i], watch_on_message, &of))
+			continue;
+		if (1u << i == LB_CHANGE_FIREWALL)
+			w->memo = (struct lb_firewall_memo){};
+		watch_tell(w, &(struct lb_change){.subject = 1u << i, .lost = true});
 	}
 	if (read(w->timer_fd, &ticks, sizeof(ticks)) > 0)
 		watch_tell(w, &(struct lb_change){.subject = LB_CHANGE_TICK});

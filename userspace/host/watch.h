@@ -9,6 +9,7 @@
 
 #include <lb/graft.h>
 
+#include "host/firewall_scope.h"
 #include "host/neighbours.h"
 #include "host/scope.h"
 #include "loop/loop.h"
@@ -64,6 +65,7 @@ struct lb_host_watch {
 	int fd, timer_fd;
 	struct lb_watch readable;
 	struct mnl_socket *sockets[LB_CHANGE_SUBJECTS];
+	struct lb_firewall_memo memo; /* of one transaction, which may take several readings */
 };
 
 struct lb_host_reader {

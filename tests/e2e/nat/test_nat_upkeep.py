@@ -115,6 +115,23 @@ def test_the_ban_of_a_stranger_ends_no_lease(net, leased, serve, change):
         d.stop()
 
 
+@pytest.mark.parametrize("flags", ["", "flags interval;"], ids=["addresses", "intervals"])
+def test_a_list_of_thousands_of_strangers_ends_no_lease(net, leased, serve, tmp_path, flags):
+    serve(0)
+    strangers = ", ".join(f"198.18.{i // 100}.{2 * (i % 100)}" for i in range(5000))
+    (tmp_path / "list").write_text(f"add element inet l4e listed {{ {strangers} }}\n")
+    with net.nft(LB, FIREWALL):
+        nft(net, f"add set inet l4e listed {{ type ipv4_addr; {flags} }}; "
+                 "add rule inet l4e in ip saddr @listed drop")
+        d = start(leased)
+        before = handshakes(net)
+        run(*net.inside(LB), "nft", "-f", str(tmp_path / "list"))
+        wait_followed(d.pid)
+        assert paths(net, d, 3) == {("nat", "none")}
+        assert handshakes(net) == before
+        d.stop()
+
+
 IN = "add rule inet l4e in ip saddr @bans drop; add rule inet l4e in ct state invalid drop"
 
 
