@@ -27,7 +27,7 @@
 #define RTMGRP_NEXTHOP (1u << (RTNLGRP_NEXTHOP - 1))
 /* Room for some thousand notifications: each busy neighbour causes three in half a minute. */
 #define NEIGHBOURS_BYTES (2 << 20)
-/* The kernel reports a list of bans all at once, with about 100 bytes for each element. */
+/* The kernel reports a list of bans all at once, with a message for each element. */
 #define FIREWALL_BYTES (4 << 20)
 
 void lb_changes_add(struct lb_changes *to, unsigned int subject, const struct lb_scope *scope)
