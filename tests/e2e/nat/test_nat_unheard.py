@@ -80,12 +80,12 @@ def test_a_client_that_gets_no_forwarded_answer_goes_to_sockets(net, start, serv
 
 @pytest.mark.parametrize("cookies", [1, 2], ids=["queued", "cookies"])
 def test_syns_that_no_handshake_follows_bar_no_client(net, start, serve, cookies):
-    d = begin(start, serve, 4)
-    with chain(net, LB, "input", "ct state invalid drop"), \
-            chain(net, CLIENT, "input", f"{ANSWERS} drop"), contextlib.ExitStack() as stack:
-        net.flush_conntrack(LB)
-        for _ in range(3):
-            s = stack.enter_context(net.call(CLIENT, socket.socket))
+    with chain(net, LB, "input", "ct state invalid drop"), contextlib.ExitStack() as stack:
+        d = begin(start, serve, 4)
+        wait_until(lambda: visit(net, d, CLIENT_ADDR[4]) == ["none"], 5, "ports are claimed")
+        stack.enter_context(chain(net, CLIENT, "input", f"{ANSWERS} drop"))
+        clients = [stack.enter_context(net.call(CLIENT, socket.socket)) for _ in range(3)]
+        for s in clients:
             s.setblocking(False)
             s.connect_ex(TO)
         # Not earlier: with 2, the daemon closes the path as soon as it notices.
@@ -93,7 +93,8 @@ def test_syns_that_no_handshake_follows_bar_no_client(net, start, serve, cookies
         wait_until(lambda: counted(d, "unheard") == 3, 15, "the listener gets them", every=0.2)
         time.sleep(2)  # in which the daemon would prompt the clients again
         # A limit of the firewall counts these entries against the client.
-        seconds = re.findall(rf"(\d+) [A-Z_]+ \S+ \S+ \S+ dport={LISTEN} ",
+        ports = "|".join(str(s.getsockname()[1]) for s in clients)
+        seconds = re.findall(rf"(\d+) [A-Z_]+ \S+ \S+ sport=(?:{ports}) dport={LISTEN} ",
                              "\n".join(conntrack_lines(net)))
         assert len(seconds) == 3 and max(map(int, seconds)) <= 120, seconds
     wait_until(lambda: visit(net, d, CLIENT_ADDR[4]) == ["none"], 5, "the client takes nat")

@@ -796,7 +796,10 @@ def client_on_this_host_and_a_filter_on_lo(s):
     s.start()
     s.run("tc qdisc replace dev lo clsact; "
           "tc filter add dev lo egress bpf bytecode '1,6 0 0 4294967295'")
-    s.close(s.connect(OURS, side=LB))  # without a lease the listener gets the SYN and its copy
+    s.settle()
+    first = s.connect(OURS, side=LB)  # without a lease the listener gets the SYN and its copy
+    first.carrier = s.flow_of(first)["carrier"]  # the daemon may have earned one
+    s.close(first)
     s.expect("A A A", OURS, side=LB)
     assert kernel_count(s, "TcpExtTCPTimeouts") == 0
 
