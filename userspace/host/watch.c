@@ -7,6 +7,7 @@
 
 #include <errno.h>
 #include <netinet/in.h>
+#include <poll.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
 #include <sys/timerfd.h>
@@ -213,9 +214,16 @@ static int watch_on_message(const struct nlmsghdr *n, void *arg)
 
 void lb_host_watch_read(struct lb_host_watch *w)
 {
+	struct pollfd fds[LB_CHANGE_SUBJECTS];
 	uint64_t ticks;
+	bool pending;
 
-	for (unsigned int i = 0; i < LB_CHANGE_SUBJECTS; i++) {
+	for (unsigned int i = 0; i < LB_CHANGE_SUBJECTS; i++)
+		fds[i] = (struct pollfd){w->sockets[i] ? mnl_socket_get_fd(w->sockets[i]) : -1,
+					 POLLIN};
+	/* Mostly only the timer has run out. */
+	pending = poll(fds, LB_CHANGE_SUBJECTS, 0) != 0;
+	for (unsigned int i = 0; pending && i < LB_CHANGE_SUBJECTS; i++) {
 		struct reading of = {w, i};
 
 		if (!w->sockets[i] || lb_netlink_hear(w->sockets[i], watch_on_message, &of))
