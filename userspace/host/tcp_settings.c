@@ -28,64 +28,71 @@
  */
 #define PROBES_ALWAYS 2
 
-/*
- * Sysctls that forwarded packets cannot obey, from the value <from> on. The first LB_GRAFT_SYSCTLS
- * of them matter after the handshake too. A backend can do the work of the one at MTU_PROBING.
- */
-#define MTU_PROBING 0
-static const struct {
-	const char *name;
-	int from;
-} barring[] = {
+enum {
 	/* These two get data through a path that drops large packets in silence. */
-	[MTU_PROBING] = {"tcp_mtu_probing", 1},
-	{"ip_no_pmtu_disc", 1},
-	{"tcp_workaround_signed_windows", 1},
-	/* With 2 the host keeps no state for any client before its handshake is complete. */
-	{"tcp_syncookies", 2},
+	MTU_PROBING,
+	NO_PMTU_DISC,
+	SIGNED_WINDOWS,
+	SYNCOOKIES,
+	WINDOW_SCALING,
+	SACK,
+	TIMESTAMPS,
+	MIN_SND_MSS,
+	ECN,
+	CONGESTION_CONTROL,
 };
 
-/* Sysctls that switch an option of the handshake off. */
 static const struct {
-	const char *name;
-	unsigned int kind;
-} switches[] = {
-	{"tcp_window_scaling", TCPOPT_WINDOW},
-	{"tcp_sack", TCPOPT_SACK_PERMITTED},
-	{"tcp_timestamps", TCPOPT_TIMESTAMP},
+	const char *name;  /* below net.ipv4 */
+	int bars_from;     /* forwarded packets cannot obey it from this value on; 0: they can */
+	unsigned int kind; /* the option of the handshake that the value 0 switches off */
+} sysctls[] = {
+	[MTU_PROBING] = {"tcp_mtu_probing", 1},
+	[NO_PMTU_DISC] = {"ip_no_pmtu_disc", 1},
+	[SIGNED_WINDOWS] = {"tcp_workaround_signed_windows", 1},
+	/* With 2 the host keeps no state for any client before its handshake is complete. */
+	[SYNCOOKIES] = {"tcp_syncookies", 2},
+	[WINDOW_SCALING] = {"tcp_window_scaling", .kind = TCPOPT_WINDOW},
+	[SACK] = {"tcp_sack", .kind = TCPOPT_SACK_PERMITTED},
+	[TIMESTAMPS] = {"tcp_timestamps", .kind = TCPOPT_TIMESTAMP},
+	[MIN_SND_MSS] = {"tcp_min_snd_mss"},
+	[ECN] = {"tcp_ecn"},
+	[CONGESTION_CONTROL] = {"tcp_congestion_control"},
 };
+_Static_assert(LB_ARRAY_SIZE(sysctls) == LB_TCP_SYSCTLS, "each has a descriptor");
 
-/* Opens net.ipv4.<name>. Negative: it is not shown, or *err has been set. */
-static int settings_open(const char *name, int *err)
+int lb_tcp_sysctls_open(struct lb_tcp_sysctls *s)
 {
-	char path[64];
-	int fd;
+	int err = 0;
 
-	(void)snprintf(path, sizeof(path), "net/ipv4/%s", name);
-	fd = lb_sysctl_open(path);
-	if (fd < 0 && fd != -ENOENT && fd != -EACCES)
-		*err = fd;
-	return fd;
+	for (size_t i = 0; i < LB_TCP_SYSCTLS; i++) {
+		char path[64];
+
+		(void)snprintf(path, sizeof(path), "net/ipv4/%s", sysctls[i].name);
+		s->fd[i] = lb_sysctl_open(path);
+		if (s->fd[i] < 0 && s->fd[i] != -ENOENT && s->fd[i] != -EACCES)
+			err = s->fd[i];
+	}
+	return err;
 }
 
-static int settings_read_number(const char *name, int otherwise, int *err)
+void lb_tcp_sysctls_close(struct lb_tcp_sysctls *s)
 {
-	LB_AUTO_CLOSE int fd = settings_open(name, err);
-
-	return lb_sysctl_read_number(fd, otherwise);
+	for (size_t i = 0; i < LB_TCP_SYSCTLS; i++)
+		lb_cleanup_close(&s->fd[i]);
 }
 
-static bool settings_is_set(size_t i, int *err)
+static bool settings_bars(const struct lb_tcp_sysctls *s, size_t i)
 {
-	return settings_read_number(barring[i].name, 0, err) >= barring[i].from;
+	return sysctls[i].bars_from && lb_sysctl_read_number(s->fd[i], 0) >= sysctls[i].bars_from;
 }
 
-static const char *settings_find_bar(int *err)
+bool lb_tcp_sysctls_bar_grafts(const struct lb_tcp_sysctls *s, bool backend_probes_mtu)
 {
-	for (size_t i = MTU_PROBING + 1; i < LB_ARRAY_SIZE(barring); i++)
-		if (settings_is_set(i, err))
-			return barring[i].name;
-	return NULL;
+	if (backend_probes_mtu ? lb_sysctl_read_number(s->fd[MTU_PROBING], 0) >= PROBES_ALWAYS
+			       : settings_bars(s, MTU_PROBING))
+		return true;
+	return settings_bars(s, NO_PMTU_DISC) || settings_bars(s, SIGNED_WINDOWS);
 }
 
 /* Whether a congestion control has TCP_CONG_NEEDS_ECN. The kernel tells only its name. */
@@ -94,59 +101,39 @@ static bool settings_needs_ecn(const char *congestion_control)
 	return strstr(congestion_control, "dctcp");
 }
 
-static enum lb_nat_ecn settings_read_ecn(int *err)
+static enum lb_nat_ecn settings_read_ecn(const struct lb_tcp_sysctls *s)
 {
-	int value = settings_read_number("tcp_ecn", 2, err);
-	LB_AUTO_CLOSE int fd = settings_open("tcp_congestion_control", err);
+	int value = lb_sysctl_read_number(s->fd[ECN], 2);
 	char name[VALUE_MAX];
 
 	if (ECN_ASKS(value) ||
-	    (lb_sysctl_read_text(fd, name, sizeof(name)) && settings_needs_ecn(name)))
+	    (lb_sysctl_read_text(s->fd[CONGESTION_CONTROL], name, sizeof(name)) &&
+	     settings_needs_ecn(name)))
 		return LB_NAT_ECN_WANTED;
 	return value == ECN_OFF ? LB_NAT_ECN_REFUSED : LB_NAT_ECN_ACCEPTED;
 }
 
+void lb_tcp_sysctls_read(const struct lb_tcp_sysctls *s, struct lb_tcp_settings *ret)
+{
+	*ret = (struct lb_tcp_settings){.probes_mtu = settings_bars(s, MTU_PROBING)};
+	for (size_t i = MTU_PROBING + 1; i < LB_TCP_SYSCTLS; i++) {
+		if (sysctls[i].kind && !lb_sysctl_read_number(s->fd[i], 1))
+			ret->handshake.refused |= 1u << sysctls[i].kind;
+		if (!ret->bars_nat && settings_bars(s, i))
+			ret->bars_nat = sysctls[i].name;
+	}
+	ret->handshake.mss_min = (uint16_t)lb_sysctl_read_number(s->fd[MIN_SND_MSS], 0);
+	ret->handshake.ecn = settings_read_ecn(s);
+}
+
 int lb_tcp_settings_read(struct lb_tcp_settings *ret)
 {
-	struct lb_tcp_settings s = {};
-	int err = 0;
+	LB_AUTO(lb_tcp_sysctls_close) struct lb_tcp_sysctls s = {};
+	int err = lb_tcp_sysctls_open(&s);
 
-	for (size_t i = 0; i < LB_ARRAY_SIZE(switches); i++)
-		if (!settings_read_number(switches[i].name, 1, &err))
-			s.handshake.refused |= 1u << switches[i].kind;
-	s.handshake.mss_min = (uint16_t)settings_read_number("tcp_min_snd_mss", 0, &err);
-	s.handshake.ecn = settings_read_ecn(&err);
-	s.bars_nat = settings_find_bar(&err);
-	s.probes_mtu = settings_is_set(MTU_PROBING, &err);
 	if (!err)
-		*ret = s;
+		lb_tcp_sysctls_read(&s, ret);
 	return err;
-}
-
-int lb_graft_sysctls_open(struct lb_graft_sysctls *s)
-{
-	int err = 0;
-
-	for (size_t i = 0; i < LB_GRAFT_SYSCTLS; i++)
-		s->fd[i] = settings_open(barring[i].name, &err);
-	return err;
-}
-
-void lb_graft_sysctls_close(struct lb_graft_sysctls *s)
-{
-	for (size_t i = 0; i < LB_GRAFT_SYSCTLS; i++)
-		lb_cleanup_close(&s->fd[i]);
-}
-
-bool lb_graft_sysctls_are_set(const struct lb_graft_sysctls *s, bool backend_probes_mtu)
-{
-	for (size_t i = 0; i < LB_GRAFT_SYSCTLS; i++) {
-		int from = i == MTU_PROBING && backend_probes_mtu ? PROBES_ALWAYS : barring[i].from;
-
-		if (lb_sysctl_read_number(s->fd[i], 0) >= from)
-			return true;
-	}
-	return false;
 }
 
 struct lb_route_metrics lb_route_metrics_of(const struct rtmsg *route, const struct nlattr *metrics)

@@ -27,17 +27,22 @@ struct lb_tcp_settings {
 /* A sysctl that the kernel does not show has its default. 0 or -errno. Not for workers. */
 int lb_tcp_settings_read(struct lb_tcp_settings *ret);
 
-/* The sysctls that only sockets obey after the handshake. They stay open: workers open no file. */
-#define LB_GRAFT_SYSCTLS 3
-struct lb_graft_sysctls {
-	int fd[LB_GRAFT_SYSCTLS]; /* -1: the kernel does not show it */
+/* The same sysctls, kept open: workers open no file, and opening costs more than reading. */
+#define LB_TCP_SYSCTLS 10
+struct lb_tcp_sysctls {
+	int fd[LB_TCP_SYSCTLS]; /* negative: the kernel does not show it */
 };
 
-/* 0 or -errno. lb_graft_sysctls_close() follows in either case. */
-int lb_graft_sysctls_open(struct lb_graft_sysctls *s);
-void lb_graft_sysctls_close(struct lb_graft_sysctls *s);
-/* Whether one of them is set now, and the backend does not do its work. Any thread. */
-bool lb_graft_sysctls_are_set(const struct lb_graft_sysctls *s, bool backend_probes_mtu);
+/* 0 or -errno. lb_tcp_sysctls_close() follows in either case. */
+int lb_tcp_sysctls_open(struct lb_tcp_sysctls *s);
+void lb_tcp_sysctls_close(struct lb_tcp_sysctls *s);
+/* Reads the present values. Any thread. */
+void lb_tcp_sysctls_read(const struct lb_tcp_sysctls *s, struct lb_tcp_settings *ret);
+/*
+ * Whether one is set now that only sockets obey after the handshake, and the backend does not do
+ * its work. Any thread.
+ */
+bool lb_tcp_sysctls_bar_grafts(const struct lb_tcp_sysctls *s, bool backend_probes_mtu);
 
 /* The metrics of a route. All zero: it has none that matter. */
 struct lb_route_metrics {

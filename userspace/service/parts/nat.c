@@ -97,6 +97,7 @@ static void nat_part_load(struct lb_service *s, uint16_t port_min)
 		s->nat.backends = backends;
 		s->nat.table = s->graft_table;
 		s->nat.trust = &s->grafts->trust;
+		s->nat.sysctls = &s->grafts->sysctls;
 		lb_service_let_go(s);
 		return;
 	}

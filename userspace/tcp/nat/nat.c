@@ -113,7 +113,7 @@ static int nat_follow_routes(struct lb_nat_service *n, bool rules_only)
 	lb_own_listeners_join(&rules, &n->reserved);
 	rules.ranges = n->reserved.ranges;
 	if (rules_only && nat_are_same(&rules, &n->wanted) &&
-	    !lb_nat_routes_are_outdated(&n->routes))
+	    !lb_nat_routes_are_outdated(&n->routes, n->env->sysctls))
 		return 0;
 	lb_own_listeners_free(&n->wanted);
 	err = lb_own_listeners_find(&rules, &found);
@@ -316,7 +316,7 @@ static void nat_on_unreported_timer(struct lb_timer *t)
 
 	pthread_mutex_lock(&n->lock);
 	nat_follow_firewall(n);
-	if (n->open && lb_nat_routes_are_outdated(&n->routes))
+	if (n->open && lb_nat_routes_are_outdated(&n->routes, n->env->sysctls))
 		nat_follow_host(n, RENEW_MAX);
 	else if (n->open)
 		lb_nat_rules_check_obstacles(n->rules);

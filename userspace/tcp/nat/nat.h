@@ -25,6 +25,7 @@ struct lb_nat_flows;
 struct lb_nat_service;
 struct lb_rule;
 struct lb_rule_config;
+struct lb_tcp_sysctls;
 
 /* The listener keeps *filter between two visits. It is 0 at the first one. */
 typedef void lb_nat_listener_fn(void *arg, const struct lb_rule *rule, int fd, uint8_t *filter);
@@ -36,6 +37,7 @@ struct lb_nat_env {
 	struct lb_nat_flows *flows;
 	struct lb_graft_table *table;
 	struct lb_graft_trust *trust;
+	const struct lb_tcp_sysctls *sysctls;
 	struct lb_limits *shared; /* the limits of the cluster; NULL: the node is in none */
 	bool lacks_ports;         /* no local port of the path could be reserved */
 

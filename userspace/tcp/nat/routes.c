@@ -188,15 +188,16 @@ bool lb_nat_routes_lack_clamps(const struct lb_nat_route_tables *w)
 	return memcmp(&w->clamps, &w->now.clamps, sizeof(w->clamps)) != 0;
 }
 
-bool lb_nat_routes_are_outdated(const struct lb_nat_route_tables *w)
+bool lb_nat_routes_are_outdated(const struct lb_nat_route_tables *w,
+				const struct lb_tcp_sysctls *sysctls)
 {
 	struct lb_tcp_settings now;
 
 	if (lb_nat_routes_lack_clamps(w))
 		return true;
-	return !lb_tcp_settings_read(&now) &&
-	       (now.bars_nat != w->now.tcp.bars_nat || now.probes_mtu != w->now.tcp.probes_mtu ||
-		memcmp(&now.handshake, &w->now.tcp.handshake, sizeof(now.handshake)) != 0);
+	lb_tcp_sysctls_read(sysctls, &now);
+	return now.bars_nat != w->now.tcp.bars_nat || now.probes_mtu != w->now.tcp.probes_mtu ||
+	       memcmp(&now.handshake, &w->now.tcp.handshake, sizeof(now.handshake)) != 0;
 }
 
 void lb_nat_routes_fini(struct lb_nat_route_tables *w)

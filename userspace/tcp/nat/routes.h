@@ -29,7 +29,8 @@ int lb_nat_routes_follow(struct lb_nat_route_tables *w, struct lb_nat *nat, stru
 /* Whether the clamps have changed since lb_nat_routes_follow(). */
 bool lb_nat_routes_lack_clamps(const struct lb_nat_route_tables *w);
 /* Whether they or a sysctl have. No notification tells of a sysctl. */
-bool lb_nat_routes_are_outdated(const struct lb_nat_route_tables *w);
+bool lb_nat_routes_are_outdated(const struct lb_nat_route_tables *w,
+				const struct lb_tcp_sysctls *sysctls);
 void lb_nat_routes_fini(struct lb_nat_route_tables *w);
 
 #endif

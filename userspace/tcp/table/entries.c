@@ -94,7 +94,7 @@ int lb_grafts_new(struct lb_grafts **ret, struct lb_graft_table *table,
 	lb_graft_trust_init(&g->trust);
 	g->table = table;
 	g->config = *config;
-	err = lb_graft_sysctls_open(&g->sysctls);
+	err = lb_tcp_sysctls_open(&g->sysctls);
 	g->grow_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
 	g->free = calloc(lb_graft_table_entries(table) + 1, sizeof(*g->free));
 	g->owners = calloc(lb_graft_table_entries(table) + 1, sizeof(*g->owners));
@@ -135,7 +135,7 @@ void lb_grafts_free(struct lb_grafts **grafts)
 		lb_failed_tries_free(&(*grafts)->owners[i].failed_tries);
 		free((*grafts)->snis[i]);
 	}
-	lb_graft_sysctls_close(&(*grafts)->sysctls);
+	lb_tcp_sysctls_close(&(*grafts)->sysctls);
 	lb_cleanup_close(&(*grafts)->grow_fd);
 	free((void *)(*grafts)->snis);
 	free((*grafts)->conntrack_s);

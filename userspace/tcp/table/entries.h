@@ -97,7 +97,7 @@ struct lb_grafts {
 	 */
 	uint8_t *foreign;
 	int grow_fd; /* readable: the main thread is to call lb_grafts_grow() */
-	struct lb_graft_sysctls sysctls;
+	struct lb_tcp_sysctls sysctls;
 	struct lb_graft_trust trust;
 	/* Atomic: another daemon hands out the entries, and has the flows without a session. */
 	bool lent;

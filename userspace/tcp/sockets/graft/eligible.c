@@ -105,7 +105,7 @@ enum lb_why lb_graft_eligible(const struct lb_pair *p, struct lb_graft_routes *r
 		return eligible_by_handshakes(p, ret) ?: LB_WHY_DISTANCE;
 	ret->tuple[LB_LEG_BACKEND].transparent =
 		lb_graft_socket_is_transparent(p->leg[LB_LEG_BACKEND].watch.fd);
-	if (lb_graft_sysctls_are_set(&p->env->grafts->sysctls, p->backend_probes_mtu))
+	if (lb_tcp_sysctls_bar_grafts(&p->env->grafts->sysctls, p->backend_probes_mtu))
 		return LB_WHY_TCP_SETTINGS;
 	why = eligible_by_handshakes(p, ret);
 	/*
