@@ -141,8 +141,8 @@ struct lb_nat_lease {
 	__u64 tried_ns; /* for the daemon: when its last handshake of UPKEEP began */
 	__u64 pause_ns; /* ...and how long the next one has to wait */
 	/* The rest is for the daemon too. */
-	__u64 proven_ns; /* like <granted_ns>, but a lease that is given back keeps it */
-	__u64 earned_ns; /* when that connection was complete */
+	__u64 proven_ns; /* like <granted_ns>, which giving back moves; or when the lease ended */
+	__u64 earned_ns; /* when the connection that earned the lease was complete */
 	__u64 busy_ns;   /* when UPKEEP last found that the backend has had new connections */
 	__u64 due_ns;    /* when it first found that with a lease that was too old */
 	__u32 cursor, due_cursor; /* lb_nat_backend.cursor at these two times */

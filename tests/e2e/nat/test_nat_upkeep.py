@@ -11,7 +11,9 @@ import pytest
 
 from lbtest import shipped
 from lbtest.clients import address
-from lbtest.nat import BACK, LISTEN, Busy, addr, ask, leased, names, nat_rule, says_its_port, serve
+from lbtest.grafting import LB_BACK_ADDR
+from lbtest.nat import (BACK, LISTEN, Busy, addr, ask, counted, leased, names, nat_rule,
+                        says_its_port, serve)
 from lbtest.net import BACKEND, BACKEND_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
 from lbtest.settling import ROUTES_SETTLE, skip_address_detection, wait_followed
@@ -226,6 +228,32 @@ def test_a_new_source_address_ends_the_lease(net, leased, serve):
         assert names(ask(net)) != ["0"]
         net.ip(LB, f"route del {TO}")
         d.stop()
+
+
+def test_a_handshake_by_the_old_route_earns_no_lease_for_the_new_one(net, leased, serve):
+    def has(side, state):
+        return run(*net.inside(side), "ss", "-Htn", "state", state,
+                   f"( sport = {BACK} or dport = {BACK} )").stdout
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(net.nft(LB, """chain out { type filter hook output priority 0;
+            oifname "other" meta l4proto tcp drop; }"""))
+        net.ip(LB, f"link add other up type veth peer name other netns {net.names[BACKEND]}")
+        stack.callback(net.ip, LB, "link del other")
+        net.ip(LB, "address add 10.81.9.1/24 dev other")
+        net.ip(BACKEND, "link set other up")
+        d = start(leased, timeouts={"connect_ms": 20000, "drain_ms": 100})
+        serve(0)
+        with net.nft(BACKEND, f"""chain out {{ type filter hook output priority 0;
+                tcp sport {BACK} drop; }}"""):
+            stack.enter_context(net.connect(LB_ADDR[4], LISTEN))
+            wait_until(lambda: has(BACKEND, "syn-recv"), 5, "the backend gets the SYN")
+            net.ip(LB, f"route add {TO} dev other src {LB_BACK_ADDR[4]}")
+            wait_followed(d.pid)
+        wait_until(lambda: has(LB, "established"), 15, "the backend repeats its answer")
+        wait_followed(d.pid)
+        stack.enter_context(net.connect(LB_ADDR[4], LISTEN))
+        assert counted(d, "begun") == 0
+        d.kill()
 
 
 def test_a_backend_behind_a_new_interface_without_an_address_takes_the_path(net, leased, serve):

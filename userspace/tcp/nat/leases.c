@@ -155,24 +155,20 @@ uint32_t lb_nat_lease_obstacle(struct lb_nat *nat, const struct lb_backend *b, b
 	return lb_nat_is_leased(terms, lease, lb_clock_ns()) ? 0 : LB_NAT_COUNT_UP_LEASE;
 }
 
-void lb_nat_lease_end(struct lb_nat_lease *lease, uint64_t ns)
+void lb_nat_lease_end(struct lb_nat_lease *lease)
 {
-	__u64 granted = __atomic_load_n(&lease->granted_ns, __ATOMIC_RELAXED);
-
-	if (granted >= ns)
-		return;
-	for (uint32_t i = 0; i < LB_NAT_SOURCES_MAX; i++)
-		__atomic_store_n(&lease->reached_ns[i], 0, __ATOMIC_RELAXED);
-	__atomic_compare_exchange_n(&lease->granted_ns, &granted, 0, false, __ATOMIC_SEQ_CST,
-				    __ATOMIC_SEQ_CST);
+	__atomic_store_n(&lease->proven_ns, lb_clock_ns(), __ATOMIC_SEQ_CST);
+	__atomic_store_n(&lease->kept, 0, __ATOMIC_SEQ_CST);
+	__atomic_store_n(&lease->granted_ns, 0, __ATOMIC_SEQ_CST);
 }
 
 void lb_nat_lease_revoke(struct lb_nat *nat, const struct lb_backend *b, uint64_t began_ns)
 {
 	const struct lb_nat_backend *shared = __atomic_load_n(&b->nat, __ATOMIC_ACQUIRE);
+	struct lb_nat_lease *lease = shared ? lease_of(nat, shared) : NULL;
 
-	if (shared)
-		lb_nat_lease_end(lease_of(nat, shared), began_ns);
+	if (lease && __atomic_load_n(&lease->proven_ns, __ATOMIC_SEQ_CST) < began_ns)
+		lb_nat_lease_end(lease);
 }
 
 bool lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int client_fd, int fd,
@@ -206,7 +202,7 @@ bool lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int client_fd, 
 	lease_lift_bar(nat, shared);
 	earned = tuple.transparent ? began_ns
 				   : lease_note_source(lease, shared, tuple.daddr, began_ns);
-	if (earned > granted) {
+	if (earned > granted && earned > __atomic_load_n(&lease->proven_ns, __ATOMIC_SEQ_CST)) {
 		__atomic_store_n(&lease->earned_ns, lb_clock_ns(), __ATOMIC_SEQ_CST);
 		__atomic_store_n(&lease->proven_ns, earned, __ATOMIC_RELAXED);
 		__atomic_store_n(&lease->granted_ns, earned, __ATOMIC_SEQ_CST);

@@ -16,8 +16,8 @@
  */
 bool lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int client_fd, int fd,
 		       uint64_t began_ns);
-/* Ends <lease> if it is from before <ns>. Each source has to reach the backend again. */
-void lb_nat_lease_end(struct lb_nat_lease *lease, uint64_t ns);
+/* Ends <lease>. Only connections that begin later earn the next one, one from each source. */
+void lb_nat_lease_end(struct lb_nat_lease *lease);
 /* A handshake that began at <began_ns> has failed. Ends the lease of <b>, unless it is newer. */
 void lb_nat_lease_revoke(struct lb_nat *nat, const struct lb_backend *b, uint64_t began_ns);
 

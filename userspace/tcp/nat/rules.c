@@ -283,10 +283,7 @@ static void nat_set_sources(struct lb_nat *nat, struct nat_held *h,
 /* The lease and the claims of a backend hold only for the sources that they were made with. */
 static void nat_end_lease(struct lb_nat_lease *lease)
 {
-	for (uint32_t i = 0; i < LB_NAT_SOURCES_MAX; i++)
-		__atomic_store_n(&lease->reached_ns[i], 0, __ATOMIC_RELAXED);
-	__atomic_store_n(&lease->kept, 0, __ATOMIC_SEQ_CST);
-	__atomic_store_n(&lease->granted_ns, 0, __ATOMIC_SEQ_CST);
+	lb_nat_lease_end(lease);
 	__atomic_store_n(&lease->claimed_ns, 0, __ATOMIC_SEQ_CST);
 }
 

@@ -248,7 +248,7 @@ static void upkeep_note_clients(struct lb_nat_upkeep *u, uint32_t index, uint64_
 	} else if (lease->due_ns + EXPIRY_NS < now_ns &&
 		   cursor - lease->due_cursor >= EXPIRY_CLIENTS) {
 		lease->tried_ns = now_ns; /* or a handshake would follow */
-		lb_nat_lease_end(lease, now_ns);
+		lb_nat_lease_end(lease);
 	}
 }
 
