@@ -76,7 +76,7 @@ def test_all_clients_are_served_though_descriptors_run_out_repeatedly(net, folde
 @pytest.mark.parametrize("other_path", ["relay", "auto"])
 def test_at_the_limit_everything_else_works_and_no_client_is_reset(net, daemon, echo, other_path):
     """With `auto` the daemon has over 100 descriptors more of its own, for BPF objects."""
-    limit = ["prlimit", "--nofile=528:528"]
+    limit = ["prlimit", "--nofile=535:535"]
     rules = [one("full", 0, acceleration="relay", health_check={"interval_ms": 100}),
              one("other", 1, (1,), acceleration=other_path)]
     d = daemon(config(*rules, workers=2), wrap=limit).start()
