@@ -7,21 +7,53 @@
 
 #include <arpa/inet.h>
 #include <errno.h>
+#include <fcntl.h>
+#include <pthread.h>
+#include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <linux/netfilter.h>
 #include <linux/netfilter/nf_tables.h>
 #include <linux/netfilter/nfnetlink.h>
 
+#include "base/cleanup.h"
+#include "base/regular_file.h"
 #include "host/nftables_message.h"
 
 /* NFTA_DEVICE_PREFIX, which the headers of Debian 12 lack. */
 #define DEVICE_PREFIX 2
 
+static bool may_be_built_in = true;
+
+/*
+ * /sys/module lists built-in code only if it has a parameter, and nf_tables has none. But BTF has
+ * the names of all built-in functions.
+ */
+static void nftables_look_into_kernel(void)
+{
+	static const char name[] = "\0nft_do_chain";
+	LB_AUTO_CLOSE int fd = open("/sys/kernel/btf/vmlinux", O_RDONLY | O_CLOEXEC);
+	LB_AUTO_FREE char *btf = NULL;
+	size_t size = 0;
+	struct stat st;
+
+	if (fd < 0 || fstat(fd, &st) || access("/proc/modules", F_OK))
+		return;
+	btf = malloc((size_t)st.st_size + 1);
+	if (btf && !lb_read_all(fd, btf, (size_t)st.st_size + 1, &size))
+		may_be_built_in = memmem(btf, size, name, sizeof(name));
+}
+
 bool lb_nftables_is_loaded(void)
 {
-	return !access("/sys/module/nf_tables", F_OK) || access("/proc/modules", F_OK);
+	static pthread_once_t once = PTHREAD_ONCE_INIT;
+
+	if (!access("/sys/module/nf_tables", F_OK))
+		return true;
+	pthread_once(&once, nftables_look_into_kernel);
+	return may_be_built_in;
 }
 
 /* 0, also in a kernel without nf_tables, or -errno. */

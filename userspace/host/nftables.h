@@ -6,7 +6,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* Whether nf_tables is loaded, or the kernel has no modules. */
+/* Whether nf_tables is loaded, or may be built into the kernel. */
 bool lb_nftables_is_loaded(void);
 /* A number that changes with the rules; it is 0 without nf_tables. 0 or -errno. */
 int lb_nftables_generation(uint32_t *ret);

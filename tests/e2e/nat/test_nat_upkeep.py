@@ -85,6 +85,21 @@ def test_leases_last_for_the_services_user_too(net, daemon, folder, serve):
             assert names(ask(net)) != ["0"]
 
 
+def test_a_ban_holds_where_nftables_is_built_into_a_kernel_with_modules(net, daemon, folder, serve):
+    """A kernel without modules gets a /proc that claims to have them."""
+    proc = folder / "proc"
+    proc.mkdir()
+    serve(0)
+    with_modules = shipped.private(f"mount --rbind /proc {proc} && mount -t tmpfs proc /proc && "
+                                   f"touch /proc/modules && ln -sf {proc}/* /proc")
+    with net.nft(LB, FIREWALL), \
+            daemon({"rules": [nat_rule([addr()], retries=0)]}, wrap=with_modules) as d:
+        wait_until(lambda: paths(net, d, 1) == {("nat", "none")}, 10, "the path")
+        nft(net, f"add element inet l4e bans {{ {TO} }}")
+        time.sleep(1.05)
+        assert names(ask(net)) != ["0"]
+
+
 def test_leases_and_claims_outlast_a_long_pause_without_handshakes(net, leased, serve):
     serve(0)
     with net.nft(LB, FIREWALL):
