@@ -37,7 +37,7 @@
 	"owner physdev pkttype policy rt state statistic tcp tcpmss tos ttl udp "
 
 /* Expressions and matches whose result changes by itself. Chance does not count. */
-#define VARYING_EXPRESSIONS " connlimit dynset limit objref queue quota "
+#define VARYING_EXPRESSIONS " connlimit dynset limit queue quota "
 #define VARYING_MATCHES     " bpf condition connlimit hashlimit limit nfacct quota recent set time "
 
 /* A wider range of own ports, like fail2ban's 0:65535, may have those of our own connections. */
@@ -428,14 +428,19 @@ static enum loaded nft_expression(struct rule *r, const char *name, const struct
 
 /* --- what changes by itself ------------------------------------------------------------------- */
 
+/* Whether the expression may use a named object of that <type>. One from a map may have any. */
+static bool nft_may_name(const char *name, const struct nlattr *data, uint32_t type)
+{
+	return !strcmp(name, "objref") && (!lb_netlink_inside(data, NFTA_OBJREF_IMM_TYPE) ||
+					   lb_nft_number(data, NFTA_OBJREF_IMM_TYPE) == type);
+}
+
 static bool nft_sets_helper(const char *name, const struct nlattr *data)
 {
 	struct xt_ct_target_info ct;
 
-	/* Without a type, the object comes from a map. */
-	if (!strcmp(name, "objref"))
-		return !lb_netlink_inside(data, NFTA_OBJREF_IMM_TYPE) ||
-		       lb_nft_number(data, NFTA_OBJREF_IMM_TYPE) == NFT_OBJECT_CT_HELPER;
+	if (nft_may_name(name, data, NFT_OBJECT_CT_HELPER))
+		return true;
 	return !strcmp(name, "target") &&
 	       !strcmp(lb_nft_text(lb_netlink_inside(data, NFTA_TARGET_NAME)), "CT") &&
 	       lb_nft_copy(lb_netlink_inside(data, NFTA_TARGET_INFO), &ct, sizeof(ct)) &&
@@ -446,8 +451,9 @@ static bool nft_counts_connections(const char *name, const struct nlattr *data)
 {
 	if (!strcmp(name, "match"))
 		name = lb_nft_text(lb_netlink_inside(data, NFTA_MATCH_NAME));
-	/* The last two may have a `ct count` inside. */
-	return lb_nft_is_among(name, " connlimit dynset objref ");
+	/* A dynset may have a `ct count` inside. */
+	return lb_nft_is_among(name, " connlimit dynset ") ||
+	       nft_may_name(name, data, NFT_OBJECT_CONNLIMIT);
 }
 
 static bool nft_varies(const struct rule *r, const char *name, const struct nlattr *data)
@@ -465,7 +471,10 @@ static bool nft_varies(const struct rule *r, const char *name, const struct nlat
 		return !strcmp(xt, "NFQUEUE");
 	if (!strcmp(name, "meta"))
 		return key >= NFT_META_TIME_NS && key <= NFT_META_TIME_HOUR;
-	return lb_nft_is_among(name, VARYING_EXPRESSIONS);
+	return lb_nft_is_among(name, VARYING_EXPRESSIONS) ||
+	       nft_may_name(name, data, NFT_OBJECT_CONNLIMIT) ||
+	       nft_may_name(name, data, NFT_OBJECT_LIMIT) ||
+	       nft_may_name(name, data, NFT_OBJECT_QUOTA);
 }
 
 static bool nft_acts(const char *name, const struct nlattr *data)

@@ -100,6 +100,16 @@ def test_a_ban_holds_where_nftables_is_built_into_a_kernel_with_modules(net, dae
         assert names(ask(net)) != ["0"]
 
 
+def test_a_named_counter_leaves_the_leases_long(net, leased, serve):
+    serve(0)
+    with net.nft(LB, """counter sent { }
+            chain out { type filter hook output priority 0; counter name "sent" accept; }"""):
+        d = start(leased)
+        assert paths(net, d, 1) == {("nat", "none")}
+        assert "leases are short" not in d.log
+        d.stop()
+
+
 def test_leases_and_claims_outlast_a_long_pause_without_handshakes(net, leased, serve):
     serve(0)
     with net.nft(LB, FIREWALL):
@@ -368,6 +378,16 @@ def expiring_translation(net):
 
 
 @contextlib.contextmanager
+def named_quota(net):
+    def forbid():
+        nft(net, "add quota inet l4e sent { over 1 bytes }")
+    with net.nft(LB, f"""quota sent {{ over 1 mbytes }}
+            chain out {{ type filter hook output priority 0;
+                         tcp dport {BACK} quota name "sent" reject with tcp reset; }}"""):
+        yield forbid
+
+
+@contextlib.contextmanager
 def legacy_policy(net):
     def iptables(*words):
         run(*net.inside(LB), "iptables-legacy", *words)
@@ -393,7 +413,7 @@ def ipset_for_all_ports(net):
 
 
 @pytest.mark.parametrize("firewall", [expiring_element, expiring_translation, legacy_policy,
-                                      ipset_for_all_ports])
+                                      named_quota, ipset_for_all_ports])
 def test_clients_earn_short_leases_where_rules_change_unreported(net, leased, serve, firewall):
     serve(0)
     with firewall(net) as forbid:
