@@ -110,6 +110,17 @@ def test_a_named_counter_leaves_the_leases_long(net, leased, serve):
         d.stop()
 
 
+def test_a_server_of_many_rules_gets_one_handshake(net, leased, serve):
+    """`ufw limit` would lock the daemon out at the sixth."""
+    serve(0)
+    with net.nft(BACKEND, f"""chain in {{ type filter hook input priority 0;
+            tcp dport {BACK} tcp flags & syn == syn counter; }}"""):
+        d = leased(*(nat_rule([addr()], f"r{i}", LISTEN + i) for i in range(8)))
+        wait_followed(d.pid)
+        assert "packets 1 " in run(*net.inside(BACKEND), "nft", "list table inet l4e").stdout
+        d.stop()
+
+
 def test_leases_and_claims_outlast_a_long_pause_without_handshakes(net, leased, serve):
     serve(0)
     with net.nft(LB, FIREWALL):

@@ -16,6 +16,7 @@
 #include "backend/source/source.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "base/hash.h"
 #include "host/sysctl.h"
 #include "loop/thread.h"
 #include "tcp/nat/leases.h"
@@ -82,6 +83,11 @@ struct lb_nat_upkeep {
 	bool again;                /* another round follows at once */
 	uint64_t budget_ns;        /* when the budget of handshakes will be whole again */
 	struct upkeep_handshake handshakes[HANDSHAKES_MAX];
+	/* A ring of the latest tries. */
+	uint32_t tries_count;
+	struct upkeep_try {
+		uint64_t server, ns;
+	} tries[READY_MAX];
 };
 
 /* --- handshakes ------------------------------------------------------------------------------- */
@@ -177,8 +183,29 @@ static struct upkeep_handshake *upkeep_find_slot(struct lb_nat_upkeep *u, uint32
 	return *under_way ? NULL : found;
 }
 
-static void upkeep_note_try(struct lb_nat_lease *lease, uint64_t now_ns)
+/* A hash of the address and port of the entry <index>. */
+static uint64_t upkeep_server_of(struct lb_nat_upkeep *u, uint32_t index)
 {
+	const struct lb_nat_backend *b = lb_nat_backend(u->nat, index);
+
+	return lb_hash(b->addr, b->ipv6 ? sizeof(b->addr) : sizeof(b->addr[0])) + b->port;
+}
+
+/* Rules may share a server, and the shortest pause holds for all of them together. */
+static bool upkeep_server_pauses(const struct lb_nat_upkeep *u, uint64_t server, uint64_t now_ns)
+{
+	for (uint32_t i = 0; i < MIN(u->tries_count, READY_MAX); i++)
+		if (u->tries[i].server == server && u->tries[i].ns + PAUSE_MIN_NS > now_ns)
+			return true;
+	return false;
+}
+
+static void upkeep_note_try(struct lb_nat_upkeep *u, uint32_t index, uint64_t now_ns)
+{
+	struct lb_nat_lease *lease = lb_nat_lease(u->nat, index);
+
+	u->tries[u->tries_count++ % READY_MAX] =
+		(struct upkeep_try){upkeep_server_of(u, index), now_ns};
 	if (lease->tried_ns + 2 * PAUSE_MAX_NS < now_ns)
 		lease->pause_ns = 0;
 	lease->pause_ns = MIN(MAX(2 * lease->pause_ns, PAUSE_MIN_NS), PAUSE_MAX_NS);
@@ -193,6 +220,8 @@ static bool upkeep_shake_hands(struct lb_nat_upkeep *u, uint32_t index, uint64_t
 
 	if (!h)
 		return under_way;
+	if (upkeep_server_pauses(u, upkeep_server_of(u, index), now_ns))
+		return true;
 	if (u->budget_ns > now_ns + READY_MAX * HANDSHAKE_NS) {
 		lb_timer_start(u->thread.loop, &u->round, HANDSHAKES_MAX * HANDSHAKE_NS / 1000000);
 		return false;
@@ -200,7 +229,7 @@ static bool upkeep_shake_hands(struct lb_nat_upkeep *u, uint32_t index, uint64_t
 	h->backend = lb_nat_backends_get(u->backends, index);
 	h->index = index;
 	h->source = 0;
-	upkeep_note_try(lb_nat_lease(u->nat, index), now_ns);
+	upkeep_note_try(u, index, now_ns);
 	if (h->backend)
 		upkeep_go_on(h, true);
 	return true;
