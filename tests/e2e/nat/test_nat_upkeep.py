@@ -12,9 +12,9 @@ import pytest
 from lbtest import shipped
 from lbtest.clients import address
 from lbtest.grafting import LB_BACK_ADDR
-from lbtest.nat import (BACK, LISTEN, Busy, addr, ask, counted, leased, names, nat_rule,
+from lbtest.nat import (BACK, LISTEN, Busy, addr, ask, ask_one, counted, leased, names, nat_rule,
                         says_its_port, serve)
-from lbtest.net import BACKEND, BACKEND_ADDR, LB, LB_ADDR
+from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
 from lbtest.settling import ROUTES_SETTLE, skip_address_detection, wait_followed
 
@@ -472,6 +472,20 @@ def test_a_backend_that_was_not_listening_gets_its_lease_from_a_client(net, leas
     assert paths(net, d, 1) == {("relay", "lease")}
     time.sleep(2 * LEASE)
     assert paths(net, d, 1) == {("nat", "none")}
+    d.stop()
+
+
+def test_clients_of_a_vanished_host_get_the_kernels_verdict(net, leased, serve):
+    """Only a socket learns that the neighbour does not answer, which is before the timeout."""
+    with address(net, BACKEND, "10.81.1.77") as gone:
+        serve(0, host=gone)
+        d = leased(nat_rule([f"{gone}:{BACK}"], retries=0, timeouts={"connect_ms": 5000}))
+        assert paths(net, d, 1) == {("nat", "none")}
+    net.ip(LB, f"neigh flush to {gone}")
+    for _ in range(2):
+        net.call(CLIENT, lambda: ask_one(seconds=20))
+    _, line = d.wait_flows(2, skip=1)
+    assert line["failed"] == f"{gone}:{BACK}:unreachable"
     d.stop()
 
 

@@ -86,6 +86,9 @@ static void connect_note_failure(struct lb_session *s, enum lb_try_failure failu
 			 s->backend->config->check.enabled;
 	if (s->sticky && silent)
 		lb_select_end_doubt(s->served_by->select, s->backend);
+	/* Only a socket learns before its timeout that the host is gone. */
+	if (silent && !s->port_closed && s->env->limits->nat)
+		lb_nat_lease_revoke(s->env->limits->nat, s->backend, s->try_ns);
 	if (cause && !s->port_closed)
 		lb_failed_tries_log(s->served_by->config->name, s->backend, failure, cause, 1);
 }
