@@ -95,27 +95,43 @@ static bool early_may_take_ports(const struct lb_service *s)
 	return lb_parts_ask_for(s->config, LB_CARRIER_GRAFT) && !early_may_inherit_flows(s);
 }
 
-void lb_early_watch_backends(struct lb_service *s)
+void lb_early_prepare_workers(struct lb_service *s)
 {
-	lb_part_saved_health.serve(s);
-	/* A result may end flows, and would miss those that are not adopted yet. */
-	if (!early_may_inherit_flows(s))
-		lb_backends_begin_checks(s->backends);
-}
-
-int lb_early_accept(struct lb_pending_listeners *p)
-{
-	const struct lb_service *s = p->s;
-	LB_AUTO_FREE bool *waits = calloc(s->rules_count + 1, sizeof(*waits));
-	int err = waits ? 0 : -ENOMEM;
-
 	if (early_may_take_ports(s))
 		for (uint32_t i = 0; i < s->workers_count; i++)
 			lb_worker_await_grafts(s->workers[i]);
-	for (size_t i = 0; i < s->rules_count && !err; i++)
+}
+
+struct early_listeners {
+	struct lb_pending_listeners *pending;
+	const bool *waits; /* by rule */
+};
+
+/* A listener that fails stays pending, and the start tries it again with the others. */
+static void early_listen(struct lb_worker *w, uint32_t index, void *arg)
+{
+	const struct early_listeners *e = arg;
+	struct lb_pending_listeners *p = e->pending;
+
+	for (struct lb_pending_listener *l = p->all; l < p->all + p->count; l++)
+		if (l->worker == index && l->listener && !e->waits[l->at.rule->index])
+			(void)lb_worker_listen(w, &l->listener);
+}
+
+int lb_early_accept(struct lb_service *s, struct lb_pending_listeners *p)
+{
+	LB_AUTO_FREE bool *waits = calloc(s->rules_count + 1, sizeof(*waits));
+
+	if (!waits)
+		return -ENOMEM;
+	/* After a crash, clients are already waiting. None must get an ejected backend. */
+	lb_part_saved_health.serve(s);
+	for (size_t i = 0; i < s->rules_count; i++)
 		waits[lb_rule_whole(&s->rules[i])->index] |= !early_suits(s->rules[i].config);
-	for (struct lb_pending_listener *l = p->all; l < p->all + p->count && !err; l++)
-		if (l->listener && !waits[l->at.rule->index])
-			err = lb_worker_listen(s->workers[l->worker], &l->listener);
-	return err;
+	lb_workers_do(s->workers, s->workers_count, early_listen,
+		      &(struct early_listeners){p, waits});
+	/* A result may end flows, and would miss those that are not adopted yet. */
+	if (!early_may_inherit_flows(s))
+		lb_backends_begin_checks(s->backends);
+	return 0;
 }

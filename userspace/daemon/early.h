@@ -10,9 +10,12 @@
 
 /* Whether the workers of <s> may run before its parts are open, and that gains any time. */
 bool lb_early_is_possible(const struct lb_service *s);
-/* Gives the workers, which do not run yet, the listeners that need no part. 0 or -ENOMEM. */
-int lb_early_accept(struct lb_pending_listeners *p);
-/* The threads run: ejects the backends that the state file names, and may begin the checks. */
-void lb_early_watch_backends(struct lb_service *s);
+/* Call this before the workers run. */
+void lb_early_prepare_workers(struct lb_service *s);
+/*
+ * The threads run: ejects the backends that the state file names, gives the workers the listeners
+ * that need no part, and may begin the checks. 0 or -ENOMEM.
+ */
+int lb_early_accept(struct lb_service *s, struct lb_pending_listeners *p);
 
 #endif

@@ -492,11 +492,12 @@ static int start_listen_above_parts(struct start *start, struct lb_listen_fds *l
 /* The main thread still needs its privileges for the programs, so another one starts the rest. */
 static int start_serve_early(struct start *start, struct lb_listen_fds *listen_fds)
 {
-	int err = start_listen_above_parts(start, listen_fds) ?: lb_early_accept(&start->listeners);
+	int err = start_listen_above_parts(start, listen_fds);
 	pthread_t starter;
 
 	if (err)
 		return err;
+	lb_early_prepare_workers(start->s);
 	lb_graft_ports_share(start->s->ports);
 	/* Early clients must leave descriptors for the programs. */
 	start->s->limits.fds.coming = PARTS_FDS / 2;
@@ -506,9 +507,7 @@ static int start_serve_early(struct start *start, struct lb_listen_fds *listen_f
 		return err;
 	}
 	(void)pthread_join(starter, NULL);
-	if (!start->early_err)
-		lb_early_watch_backends(start->s);
-	return start->early_err;
+	return start->early_err ?: lb_early_accept(start->s, &start->listeners);
 }
 
 /* Gives the workers what the parts have opened. They do not run, or pause. */
