@@ -110,12 +110,13 @@ def test_a_named_counter_leaves_the_leases_long(net, leased, serve):
         d.stop()
 
 
-def test_a_server_of_many_rules_gets_one_handshake(net, leased, serve):
+@pytest.mark.parametrize("ports", [[BACK] * 6, [25, 110, 143, 465, 587, 993]], ids=["same", "mail"])
+def test_a_server_of_many_rules_gets_one_handshake(net, leased, ports):
     """`ufw limit` would lock the daemon out at the sixth."""
-    serve(0)
-    with net.nft(BACKEND, f"""chain in {{ type filter hook input priority 0;
-            tcp dport {BACK} tcp flags & syn == syn counter; }}"""):
-        d = leased(*(nat_rule([addr()], f"r{i}", LISTEN + i) for i in range(8)))
+    with net.nft(BACKEND, """chain in { type filter hook input priority 0;
+            tcp flags & syn == syn counter; }"""):
+        d = leased(*(nat_rule([f"{TO}:{port}"], f"r{i}", LISTEN + i)
+                     for i, port in enumerate(ports)))
         wait_followed(d.pid)
         assert "packets 1 " in run(*net.inside(BACKEND), "nft", "list table inet l4e").stdout
         d.stop()

@@ -7,6 +7,7 @@
 #include "tcp/nat/upkeep.h"
 
 #include <errno.h>
+#include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <stdlib.h>
 #include <sys/epoll.h>
@@ -183,12 +184,17 @@ static struct upkeep_handshake *upkeep_find_slot(struct lb_nat_upkeep *u, uint32
 	return *under_way ? NULL : found;
 }
 
-/* A hash of the address and port of the entry <index>. */
+/*
+ * A hash of the address and port of the entry <index>. The well-known ports of a host count as one:
+ * `ufw limit` adds up the SYNs to all the ports that it guards, such as those of a mail server.
+ */
 static uint64_t upkeep_server_of(struct lb_nat_upkeep *u, uint32_t index)
 {
 	const struct lb_nat_backend *b = lb_nat_backend(u->nat, index);
+	const uint16_t port = ntohs(b->port);
 
-	return lb_hash(b->addr, b->ipv6 ? sizeof(b->addr) : sizeof(b->addr[0])) + b->port;
+	return lb_hash(b->addr, b->ipv6 ? sizeof(b->addr) : sizeof(b->addr[0])) +
+	       (port < IPPORT_RESERVED ? 0 : port);
 }
 
 /* Rules may share a server, and the shortest pause holds for all of them together. */
