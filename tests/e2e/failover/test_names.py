@@ -179,6 +179,15 @@ def test_names_in_the_hosts_file_are_followed(daemon, net, folder, server, echo)
     d.stop()
 
 
+def test_a_reload_looks_up_unchanged_names(daemon, net, folder, server, echo):
+    wrap = dns.wrap(folder)
+    (folder / "hosts").write_text(f"{ADDRS[0]} a.test\n")
+    with daemon(config({**FIRST, "interval_ms": 3600000}, acceleration="relay"), wrap=wrap) as d:
+        (folder / "hosts").write_text(f"{ADDRS[1]} a.test\n")
+        d.ctl("reload")
+        wait_until(lambda: are_serving(net, ADDRS[1:2]), SOON, "the other one", every=0.2)
+
+
 def test_a_grafted_flow_to_a_removed_address_survives_a_kill_of_the_daemon(daemon, net, folder,
                                                                            server, echo):
     server.set(a=ADDRS[:1])

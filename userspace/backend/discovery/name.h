@@ -80,8 +80,8 @@ bool lb_name_is_known(const struct lb_name *n);
 const char *lb_name_cause(const struct lb_name *n);
 
 /*
- * Connections to an address of the name fail. Maybe it has another one now: looks it up at once, or
- * LB_NAME_SHORTEST_MS after the last lookup.
+ * The name may have other addresses now, for example because connections fail. Looks it up at once,
+ * or LB_NAME_SHORTEST_MS after the last lookup.
  */
 void lb_name_hurry(struct lb_name *n);
 /* Whether <addr> is used alone for its host, which has other addresses for when it fails. */
