@@ -377,6 +377,8 @@ static int reload_load(struct lb_service *s, const struct lb_config_origin *orig
 	lb_graft_ports_share(s->ports);
 	if (!p.by_file)
 		return 0;
+	/* Whoever has edited /etc/hosts or a zone expects a reload to show that. */
+	lb_backends_look_up_again(s->backends);
 	lb_info("reload: %s is in force: %s, %s added, %u removed", origin->path,
 		LB_COUNTED(t.changed, "change"), LB_COUNTED(t.added, "rule"), t.removed);
 	lb_changes_reloaded(s, &p.renames, p.changes, p.count, out);

@@ -432,11 +432,6 @@ static int backends_commit_one(struct lb_backends *b, struct lb_backends_change 
 	return lb_backend_set_commit(*current, &old, c->checks_changed);
 }
 
-static void backends_hurry_name(void *arg, struct lb_name *n, const struct lb_name_state *state)
-{
-	lb_name_hurry(n);
-}
-
 static void backends_do_commit(void *arg)
 {
 	struct work *w = arg;
@@ -445,14 +440,29 @@ static void backends_do_commit(void *arg)
 		if (backends_commit_one(w->b, &w->changes[i]))
 			lb_warn("rule %s: short of memory: it is not yet as it should be",
 				w->changes[i].config->name);
-	/* Whoever has edited /etc/hosts or a zone expects a reload to show that. */
-	lb_names_each(w->b->env.names, backends_hurry_name, NULL);
 }
 
 void lb_backends_commit(struct lb_backends *b, struct lb_backends_change *changes, size_t count)
 {
 	lb_loop_call(b->env.loop, backends_do_commit,
 		     &(struct work){.b = b, .changes = changes, .count = count});
+}
+
+static void backends_hurry_name(void *arg, struct lb_name *n, const struct lb_name_state *state)
+{
+	lb_name_hurry(n);
+}
+
+static void backends_do_look_up(void *backends)
+{
+	const struct lb_backends *b = backends;
+
+	lb_names_each(b->env.names, backends_hurry_name, NULL);
+}
+
+void lb_backends_look_up_again(struct lb_backends *b)
+{
+	lb_backends_call(b, backends_do_look_up, b);
 }
 
 static void backends_do_abort(void *arg)

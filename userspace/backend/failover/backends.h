@@ -89,6 +89,8 @@ int lb_backends_start(struct lb_backends *b, struct lb_same_host *same_host,
  * read: a first result would decide alone, and reset flows that this state protects.
  */
 void lb_backends_begin_checks(struct lb_backends *b);
+/* Looks up all host names soon, whatever their time to live. */
+void lb_backends_look_up_again(struct lb_backends *b);
 /* A floating source has come or gone: backends are checked again, soon. Any thread. */
 void lb_backends_follow_sources(struct lb_backends *b);
 
