@@ -116,7 +116,7 @@ def test_a_server_of_many_rules_gets_one_handshake(net, leased, ports):
     with net.nft(BACKEND, """chain in { type filter hook input priority 0;
             tcp flags & syn == syn counter; }"""):
         d = leased(*(nat_rule([f"{TO}:{port}"], f"r{i}", LISTEN + i)
-                     for i, port in enumerate(ports)))
+                     for i, port in enumerate(ports)), lease_ms=int(1000 * LEASE))
         wait_followed(d.pid)
         assert "packets 1 " in run(*net.inside(BACKEND), "nft", "list table inet l4e").stdout
         d.stop()
@@ -480,7 +480,8 @@ def test_clients_of_a_vanished_host_get_the_kernels_verdict(net, leased, serve):
     """Only a socket learns that the neighbour does not answer, which is before the timeout."""
     with address(net, BACKEND, "10.81.1.77") as gone:
         serve(0, host=gone)
-        d = leased(nat_rule([f"{gone}:{BACK}"], retries=0, timeouts={"connect_ms": 5000}))
+        d = leased(nat_rule([f"{gone}:{BACK}"], retries=0, timeouts={"connect_ms": 5000}),
+                   lease_ms=int(1000 * LEASE))
         assert paths(net, d, 1) == {("nat", "none")}
     net.ip(LB, f"neigh flush to {gone}")
     for _ in range(2):
