@@ -331,6 +331,22 @@ def test_other_changes_cause_one_handshake_after_a_pause(net, leased, serve):
         d.stop()
 
 
+def test_a_backend_in_use_gets_no_handshake_after_a_change(net, leased, serve):
+    """Its clients may have used up all that its firewall allows."""
+    serve(0)
+    with net.nft(LB, FIREWALL):
+        d = start(leased)
+        time.sleep(30)  # the pause after the first handshake
+        assert paths(net, d, 1) == {("nat", "none")}
+        before = handshakes(net)
+        nft(net, "add rule inet l4e out tcp dport 25 reject")
+        wait_followed(d.pid, 3.5)  # the rules might have come back meanwhile
+        assert paths(net, d, 1) == {("relay", "lease")}
+        assert handshakes(net) == before + 1
+        assert paths(net, d, 3) == {("nat", "none")}
+        d.stop()
+
+
 @pytest.mark.parametrize("ban", [
     f"add element inet l4e bans {{ {TO} }}",
     f"add element inet l4e bans {{ 10.0.0.1-{TO} }}",

@@ -254,13 +254,13 @@ static bool upkeep_is_due(struct lb_nat_upkeep *u, uint32_t index, uint64_t used
 
 	/* A lease that does not last is not worth a SYN. */
 	if (terms->lease_ns < LEASE_MIN_NS || !lb_nat_is_steady(terms, now_ns) ||
-	    lease->tried_ns + lease->pause_ns > now_ns)
+	    lease->tried_ns + lease->pause_ns > now_ns || lease->busy_ns + QUIET_NS > now_ns)
 		return false;
 	if (granted_ns <= terms->void_ns)
 		return !__atomic_load_n(&u->helpers, __ATOMIC_RELAXED) &&
 		       lease->tried_ns <=
 			       MAX(terms->void_ns, __atomic_load_n(&u->retry_ns, __ATOMIC_RELAXED));
-	return used_ns && used_ns + IN_USE_NS > now_ns && lease->busy_ns + QUIET_NS <= now_ns &&
+	return used_ns && used_ns + IN_USE_NS > now_ns &&
 	       proven_ns + MAX(terms->lease_ns, DISTRUST_NS) < now_ns;
 }
 
