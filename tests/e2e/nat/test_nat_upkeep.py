@@ -232,8 +232,9 @@ def test_a_series_of_bans_ends_no_lease(net, leased, serve, other):
     with net.nft(LB, "chain in { type filter hook input priority 0; }"):
         d = leased(nat_rule([addr()]), nat_rule(other, "other", LISTEN + 1))
         time.sleep(1.6)
+        # One process is fast enough to change the rules while the daemon reads them.
         run(*net.inside(LB), "sh", "-ec",
-            "for i in $(seq 40); do nft insert rule inet l4e in ip saddr 9.9.9.$i drop; done")
+            "seq -f 'insert rule inet l4e in ip saddr 9.9.9.%g drop' 100 | nft -i")
         wait_followed(d.pid)
         assert paths(net, d, 1) == {("nat", "none")}
         d.stop()

@@ -65,6 +65,7 @@ struct lb_nat_service {
 	char obstacle_text[192];
 	uint32_t unprobed; /* rules that net.ipv4.tcp_mtu_probing keeps from the kernel */
 	struct lb_firewall firewall;
+	struct lb_port_set plain_ports;
 	struct lb_nat_steady steady;
 	unsigned int questions;          /* those that the rules on the path have for it */
 	uint64_t ports_seen, flows_seen; /* counts at the last warning */
@@ -210,7 +211,8 @@ static void nat_follow_firewall(struct lb_nat_service *n)
 {
 	lb_nat_plain_ports_follow(n->nat, &n->firewall,
 				  n->questions | LB_FIREWALL_NAT | LB_FIREWALL_CLAMPS |
-					  LB_FIREWALL_STEADY);
+					  LB_FIREWALL_STEADY,
+				  &n->plain_ports);
 	lb_firewall_clamps(&n->firewall, &n->routes.clamps);
 	__atomic_store_n(&lb_nat_terms(n->nat)->source_rules,
 			 n->questions & LB_FIREWALL_SOURCES

@@ -19,13 +19,13 @@ bool lb_nat_plain_ports_are_wanted(const struct lb_config *config)
 	return false;
 }
 
-void lb_nat_plain_ports_follow(struct lb_nat *nat, struct lb_firewall *f, unsigned int questions)
+void lb_nat_plain_ports_follow(struct lb_nat *nat, struct lb_firewall *f, unsigned int questions,
+			       struct lb_port_set *before)
 {
 	bool known = questions & LB_FIREWALL_PORTS && !lb_iptables_has_rules();
 	struct lb_nat_terms *terms = lb_nat_terms(nat);
-	struct lb_port_set ports, before;
+	struct lb_port_set ports;
 
-	memcpy(before.words, terms->plain, sizeof(before.words));
 	if (lb_firewall_is_outdated(f, known ? questions : questions & ~LB_FIREWALL_PORTS)) {
 		if (known)
 			memset(terms->plain, 0, sizeof(terms->plain));
@@ -39,9 +39,10 @@ void lb_nat_plain_ports_follow(struct lb_nat *nat, struct lb_firewall *f, unsign
 	for (size_t i = 0; i < LB_ARRAY_SIZE(ports.words); i++)
 		ports.words[i] = known ? ~ports.words[i] : 0;
 	/* A lease may be from a port that is special now. Without plain ports, none is earned. */
-	if (memcmp(before.words, ports.words, sizeof(ports.words)) != 0) {
+	if (f->known && memcmp(before->words, ports.words, sizeof(ports.words)) != 0) {
 		memset(terms->plain, 0, sizeof(terms->plain));
 		lb_nat_void_leases(nat);
+		*before = ports;
 	}
 	if (memcmp(terms->plain, ports.words, sizeof(terms->plain)) != 0)
 		memcpy(terms->plain, ports.words, sizeof(terms->plain));
