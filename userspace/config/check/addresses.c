@@ -12,6 +12,7 @@
 #include <string.h>
 #include <strings.h>
 
+#include "base/array.h"
 #include "base/cleanup.h"
 #include "base/hash.h"
 #include "config/check/check.h"
@@ -43,6 +44,7 @@ struct check {
 		uint32_t next_alike; /* the same for addresses_bucket_of() */
 	} * all;
 	uint16_t count;
+	bool have_collided;
 	uint16_t *first;       /* [port] -> the last entered listener with this port, or NONE */
 	uint16_t *first_alike; /* the same by addresses_bucket_of(), without those that collide */
 	unsigned char *visits; /* for each rule, how far the search for loops is: enum visit */
@@ -137,14 +139,29 @@ static bool addresses_collide(const struct check *c, uint32_t rule, const struct
 	return other->rule == rule || lb_addr_is_any(listen) == lb_addr_is_any(&other->addr);
 }
 
+/* A quick test for the case that thousands of single addresses share a port. */
+static bool addresses_may_collide(const struct check *c, uint32_t rule,
+				  const struct lb_addr *listen)
+{
+	const uint16_t buckets[] = {addresses_bucket_of(listen), lb_addr_port(listen)};
+
+	if (c->have_collided || lb_addr_is_any(listen))
+		return true;
+	for (size_t b = 0; b < LB_ARRAY_SIZE(buckets); b++)
+		for (uint32_t i = c->first_alike[buckets[b]]; i != NONE; i = c->all[i].next_alike)
+			if (addresses_collide(c, rule, listen, &c->all[i]))
+				return true;
+	return false;
+}
+
 /* Compares an address of <rule> with those that are in the index, then adds it to the index. */
 static void addresses_check_address(struct check *c, uint32_t rule, const struct lb_addr *listen)
 {
 	uint16_t *first = &c->first[lb_addr_port(listen)];
 	uint16_t *alike = &c->first_alike[addresses_bucket_of(listen)];
-	uint32_t i;
+	uint32_t i = addresses_may_collide(c, rule, listen) ? *first : NONE;
 
-	for (i = *first; i != NONE; i = c->all[i].next) {
+	for (; i != NONE; i = c->all[i].next) {
 		if (!addresses_collide(c, rule, listen, &c->all[i]))
 			continue;
 		if (c->all[i].rule == rule)
@@ -165,6 +182,8 @@ static void addresses_check_address(struct check *c, uint32_t rule, const struct
 	c->all[++c->count] = (struct listener){*listen, rule, *first, *alike};
 	if (i == NONE)
 		*alike = c->count;
+	else
+		c->have_collided = true;
 	*first = c->count;
 }
 
