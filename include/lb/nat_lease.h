@@ -13,7 +13,8 @@
  * the kernel (tcp/nat/steady.h). The daemon checks that several times within the length of a lease,
  * and each check renews all leases. A change of the firewall that may concern a backend ends them
  * all. They are given back if the rules soon are as before, apart from those for other addresses.
- * A change of routes ends the leases of the backends whose way has changed.
+ * A change of routes ends the leases of the backends whose way has changed. A connect that gets no
+ * answer ends the lease of its backend.
  *
  * UPKEEP. So that no client has to earn a lease, the daemon sends backends a SYN of its own, and
  * resets the connection before it is complete (tcp/nat/upkeep.h). It does so only where leases

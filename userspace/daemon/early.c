@@ -124,7 +124,7 @@ int lb_early_accept(struct lb_service *s, struct lb_pending_listeners *p)
 
 	if (!waits)
 		return -ENOMEM;
-	/* After a crash, clients are already waiting. None must get an ejected backend. */
+	/* After a crash clients are already waiting, and only one may probe an ejected backend. */
 	lb_part_saved_health.serve(s);
 	for (size_t i = 0; i < s->rules_count; i++)
 		waits[lb_rule_whole(&s->rules[i])->index] |= !early_suits(s->rules[i].config);
