@@ -76,7 +76,10 @@ def test_a_trickling_sender_gets_through(lane):
 def test_a_multipath_client_is_served(lane):
     server, client = both(1 << 20, 1 << 20, **SETTLED)
     with sysctls(lane.daemon.net, [(CLIENT, "net.mptcp.enabled", 1)]):
-        lane.run(server, {**client, "mptcp": 1}).assert_identical()
+        # The server closes first. A half-closed client may read ENOTCONN instead of the end, also
+        # without a proxy: mptcp_worker() can close the subflow before it has noted the FIN.
+        lane.run({**server, "patient": 1},
+                 {**client, "mptcp": 1, "end": "keep"}).assert_identical()
 
 
 def test_one_percent_loss_loses_nothing(lane):
