@@ -34,6 +34,25 @@
 #include "nat/tcp_rescue.h"
 #include "udp/programs.h"
 
+/*
+ * Handles a client's SYN for the entry of a flow that has sockets. True: the client's socket is
+ * closed, so the entry has left its key to the new connection. The backend's side may still need
+ * the other key. Not static, so that the key is not on the stack of the caller.
+ */
+__noinline int graft_forget_closed(struct __sk_buff *skb, const struct packet *p,
+				   struct lb_graft_leg *leg)
+{
+	union graft_key key;
+	struct position at;
+
+	if (!p || !leg || graft_find_socket(skb, p, &at))
+		return false;
+	graft_key_of_packet(p, &key);
+	graft_key_delete(p->ipv6, &key);
+	graft_set_flag(leg, LB_GRAFT_GONE);
+	return true;
+}
+
 static __always_inline int graft_forward(struct __sk_buff *skb, struct packet *p,
 					 struct lb_graft *g, struct lb_graft_leg *leg,
 					 struct lb_graft_leg *other, __u32 stage)
@@ -137,9 +156,13 @@ int tc_graft(struct __sk_buff *skb)
 		return stage == LB_GRAFT_OPENING ? TC_ACT_UNSPEC : TC_ACT_SHOT;
 	}
 	if (stage != LB_GRAFT_SPLIT && stage != LB_GRAFT_FULL) {
+		if (stage != LB_GRAFT_PASS && stage != LB_GRAFT_RETURNED)
+			return stage == LB_GRAFT_HALTED ? TC_ACT_SHOT : TC_ACT_UNSPEC;
+		if (p.f.th.syn && !p.f.th.ack && !p.leg && graft_forget_closed(skb, &p, leg))
+			bpf_tail_call(skb, &lb_nat_programs, LB_NAT_OPEN);
 		if (stage == LB_GRAFT_RETURNED)
 			return return_on_packet(skb, &p, leg, other);
-		return stage == LB_GRAFT_HALTED ? TC_ACT_SHOT : TC_ACT_UNSPEC;
+		return TC_ACT_UNSPEC;
 	}
 	if (p.irregular)
 		return graft_refuse_irregular(skb, &p, leg, other);

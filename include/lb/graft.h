@@ -117,7 +117,7 @@ enum {
 	LB_GRAFT_FIN = 1 << 2,
 	LB_GRAFT_FIN_ACKED = 1 << 3, /* the other leg's peer has acknowledged the FIN */
 	LB_GRAFT_RST = 1 << 4,       /* the peer reset the flow, and was the first to do so */
-	LB_GRAFT_GONE = 1 << 5,      /* a new connection has the addresses; the keys are deleted */
+	LB_GRAFT_GONE = 1 << 5,      /* a new connection has the addresses and their key */
 	/* The program sets LB_GRAFT_PROVEN and LB_GRAFT_ALTERED in stage LB_GRAFT_PASS. An older
 	 * program sets neither, and its LB_GRAFT_SEEN says nothing about the numbers. */
 	LB_GRAFT_PROVEN = 1 << 6,  /* a packet's numbers match our socket's, and not by chance */

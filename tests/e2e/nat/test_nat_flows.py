@@ -3,11 +3,15 @@
 What the daemon does with flows that the kernel began: commands and timeouts reach them at every
 age, and each is counted and logged once.
 """
+import signal
+from collections import Counter
+
 import pytest
 
 from lbtest import graft
 from lbtest.daemon import NO_LEASE, rule
-from lbtest.net import BACKEND_ADDR, LB_ADDR
+from lbtest.grafting import mtu
+from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB_ADDR
 from lbtest.process import wait_until
 from lbtest.settling import wait_followed
 
@@ -63,6 +67,32 @@ def test_an_idle_flow_is_closed(site):
     flow.ping(300)
     assert flow.client.recv(1) == flow.server.recv(1) == b""
     assert_logged(to.daemon, flow, "idle")
+
+
+def test_a_port_is_reused_at_once_after_a_flow_that_has_returned_to_sockets(site, net):
+    """The old flow's entry is still there, and must leave the new connection alone."""
+    to = site()
+    d = to.daemon
+    ports = range(31000, 31016)  # the numbers of a new connection fit the old entry by chance
+    flows = [to.open(port) for port in ports]
+    for flow in flows:
+        flow.ping(20000)
+    # An entry stays until both peers have answered the new sockets.
+    with net.nft(CLIENT, "chain c { type filter hook input priority 0; meta l4proto tcp drop; }"):
+        with mtu(net, [BACKEND], 1300):
+            wait_until(lambda: d.metric("l4lb_returns_total", cause="mtu") == len(ports), 10,
+                       "they have returned")
+        wait_followed(d.pid)
+        d.process.signal(signal.SIGSTOP)
+    for flow in flows:
+        graft.reset(flow.client)
+    flows = [to.open(port) for port in ports]
+    d.process.signal(signal.SIGCONT)
+    for flow in flows:
+        flow.ping(20000)
+        flow.close()
+    ends = Counter((line["carrier"], line["reason"]) for line in d.wait_flows(2 * len(ports)))
+    assert ends == {("relay", "reset_by_client"): len(ports), ("nat", "done"): len(ports)}
 
 
 def test_flows_of_every_age_go_on_after_a_kill(site):
