@@ -36,6 +36,11 @@ def _has_bytes_of(line: Line, c: Connection) -> bool:
     return (int(line["up"]), int(line["down"])) == (c.client.sent, c.backend.sent)
 
 
+def _had_sockets(c: Connection, kill: Change) -> bool:
+    """It began with sockets, or has returned to them from `nat`, as after a stall."""
+    return c.own_port not in NAT_PORTS or endpoint(*c.source) in kill.sockets
+
+
 class Books:
     def __init__(self, connections: list[Connection], changes: list[Change],
                  lines: list[Line]) -> None:
@@ -96,7 +101,9 @@ class Books:
         """The empty string: it must not."""
         if c.backend_died:
             return "its backend died"
-        if self._during(c.begin, c.closed, "kill") and c.own_port not in NAT_PORTS:
+        if any(_had_sockets(c, kill) for kill in self._during(c.begin, c.closed, "kill")):
+            if c.own_port in NAT_PORTS:
+                return "it had returned to sockets when the daemon was killed"
             return "it was the killed daemon's" if c.connected else "no daemon ran"
         if c.backend_port:
             return ""
@@ -137,7 +144,7 @@ class Books:
         unwritten += sum(ch.end - max(ch.begin, c.closed) for ch in self._during(
             c.closed, c.closed + unwritten, "upgrade", "failed upgrade"))
         for kill in self._during(c.begin, c.closed + unwritten, "kill"):
-            if c.own_port not in NAT_PORTS and kill.begin < c.closed:
+            if _had_sockets(c, kill) and kill.begin < c.closed:
                 return "it was the killed daemon's"
             if min(c.client.done, c.backend.done) < kill.begin + UNWRITTEN_S:
                 return "it ended just before a kill"

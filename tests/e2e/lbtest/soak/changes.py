@@ -7,7 +7,7 @@ import random
 import signal
 import socket
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from typing import Any, NamedTuple
 
 from .. import takeover
@@ -58,6 +58,7 @@ class Change(NamedTuple):
     what: str
     begin: float
     end: float
+    sockets: Collection[str] = ()  # of a kill: the clients that had a socket in the daemon
 
 
 class Operator:
@@ -93,10 +94,10 @@ class Operator:
                 "rules": rules if self.traffic.visitors else rules[:-1]}
 
     @contextlib.contextmanager
-    def _noted(self, what: str) -> Iterator[None]:
+    def _noted(self, what: str, sockets: Collection[str] = ()) -> Iterator[None]:
         begin = time.time()
         yield
-        self.changes.append(Change(what, begin, time.time()))
+        self.changes.append(Change(what, begin, time.time(), sockets))
 
     def _reload(self, config: dict[str, Any]) -> None:
         self.d.configure(config)
@@ -160,7 +161,11 @@ class Operator:
         old, self.d = self.d, takeover.successor(self.d)
         self.daemons.append(self.d)
         self.d.command.remove("--takeover")
-        with self._noted("kill"):
+        sockets: set[str] = set()
+        with self._noted("kill", sockets):
+            old.process.signal(signal.SIGSTOP)  # so that no further flow returns to sockets
+            listed = run(*self.net.inside(LB), "ss", "-Htn", "sport >= :7410 and sport <= :7412")
+            sockets.update(line.split()[-1] for line in listed.stdout.splitlines())
             old.crash()
             with self._noted("no daemon"):
                 time.sleep(self.dice.random())
