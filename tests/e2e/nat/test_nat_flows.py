@@ -4,18 +4,18 @@ What the daemon does with flows that the kernel began: commands and timeouts rea
 age, and each is counted and logged once.
 """
 import signal
-from collections import Counter
 
 import pytest
 
 from lbtest import graft
 from lbtest.daemon import NO_LEASE, rule
-from lbtest.grafting import mtu
+from lbtest.grafting import endpoint, mtu
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB_ADDR
 from lbtest.process import wait_until
 from lbtest.settling import wait_followed
 
 LISTEN, BACK = 6940, 7940
+OWN_PORT = 31170  # of a client; below the kernel's range
 
 
 @pytest.fixture
@@ -23,11 +23,11 @@ def site(daemon):
     """site(rule keys) starts a daemon whose rule is on the path, and returns a graft.Site."""
     made = []
 
-    def make(**keys):
-        d = daemon({"graft": NO_LEASE,
-                    "rules": [rule("r", f"{LB_ADDR[4]}:{LISTEN}", [f"{BACKEND_ADDR[4]}:{BACK}"],
-                                   acceleration="nat", **keys)]}).start()
-        made.append(graft.Site(d, (LB_ADDR[4], LISTEN), (BACKEND_ADDR[4], BACK)))
+    def make(family=4, **keys):
+        to, back = (LB_ADDR[family], LISTEN), (BACKEND_ADDR[family], BACK)
+        d = daemon({"graft": NO_LEASE, "rules": [rule("r", endpoint(*to), [endpoint(*back)],
+                                                      acceleration="nat", **keys)]}).start()
+        made.append(graft.Site(d, to, back))
         return made[-1]
     yield make
     for s in made:
@@ -69,30 +69,26 @@ def test_an_idle_flow_is_closed(site):
     assert_logged(to.daemon, flow, "idle")
 
 
-def test_a_port_is_reused_at_once_after_a_flow_that_has_returned_to_sockets(site, net):
+@pytest.mark.parametrize("family", [4, 6])
+def test_a_port_is_reused_at_once_after_a_flow_that_has_returned_to_sockets(site, net, family):
     """The old flow's entry is still there, and must leave the new connection alone."""
-    to = site()
+    to = site(family)
     d = to.daemon
-    ports = range(31000, 31016)  # the numbers of a new connection fit the old entry by chance
-    flows = [to.open(port) for port in ports]
-    for flow in flows:
-        flow.ping(20000)
+    flow = to.open(OWN_PORT)
+    flow.ping(20000)
     # An entry stays until both peers have answered the new sockets.
     with net.nft(CLIENT, "chain c { type filter hook input priority 0; meta l4proto tcp drop; }"):
         with mtu(net, [BACKEND], 1300):
-            wait_until(lambda: d.metric("l4lb_returns_total", cause="mtu") == len(ports), 10,
-                       "they have returned")
+            wait_until(lambda: d.metric("l4lb_returns_total", cause="mtu"), 10, "it has returned")
         wait_followed(d.pid)
         d.process.signal(signal.SIGSTOP)
-    for flow in flows:
-        graft.reset(flow.client)
-    flows = [to.open(port) for port in ports]
+    graft.reset(flow.client)
+    flow = to.open(OWN_PORT)
     d.process.signal(signal.SIGCONT)
-    for flow in flows:
-        flow.ping(20000)
-        flow.close()
-    ends = Counter((line["carrier"], line["reason"]) for line in d.wait_flows(2 * len(ports)))
-    assert ends == {("relay", "reset_by_client"): len(ports), ("nat", "done"): len(ports)}
+    flow.ping(20000)
+    flow.close()
+    ends = {(line["carrier"], line["reason"]) for line in d.wait_flows(2)}
+    assert ends == {("relay", "reset_by_client"), ("nat", "done")}
 
 
 def test_flows_of_every_age_go_on_after_a_kill(site):
