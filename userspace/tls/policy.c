@@ -27,7 +27,8 @@
 	"ECDHE-ECDSA-AES128-GCM-SHA256:ECDHE-RSA-AES128-GCM-SHA256:" \
 	"ECDHE-ECDSA-AES256-GCM-SHA384:ECDHE-RSA-AES256-GCM-SHA384:" \
 	"ECDHE-ECDSA-CHACHA20-POLY1305:ECDHE-RSA-CHACHA20-POLY1305"
-#define GROUPS "X25519:P-256:P-384"
+/* In TLS 1.2, the curve of a client's certificate must be among these too (RFC 8422, 5.1). */
+#define GROUPS "X25519:P-256:P-384:P-521:X448"
 /*
  * Needs OpenSSL 3.5. The slash makes the first group win for every client that supports it, also
  * if that client has sent a key share only for another one.

@@ -47,7 +47,8 @@ def test_the_default_is_strict_and_post_quantum_where_openssl_can(net, start, ec
     assert fact(net, "group", "-tls1_2 -groups P-384:P-256:X25519").startswith("X25519,")
     assert fact(net, "group", "-groups X25519").startswith("X25519,")
     assert "prime256v1" in fact(net, "group", "-groups P-256")
-    for options in ("-groups P-521", "-tls1_2 -cipher ECDHE-RSA-AES128-SHA256",
+    assert "secp521r1" in fact(net, "group", "-groups P-521")
+    for options in ("-groups ffdhe2048", "-tls1_2 -cipher ECDHE-RSA-AES128-SHA256",
                     "-tls1_2 -cipher kRSA", "-tls1_1 -cipher ALL:@SECLEVEL=0"):
         assert not shake(net, AT, options), options
     d.stop()

@@ -364,7 +364,7 @@ static const struct lb_schema_key tls_keys[] = {
 	{"prefer_client_ciphers", BOOL(lb_tls_config, prefer_client_ciphers), .def = "false", RARE,
 	 .help = "Select the cipher by the client's order, not by that of `ciphers`."},
 	{"groups", STRING(lb_tls_config, policy.groups), RANGE(1, 4096),
-	 .otherwise = "X25519MLKEM768 where OpenSSL has it, then X25519:P-256:P-384",
+	 .otherwise = "X25519MLKEM768 where OpenSSL has it, then X25519:P-256:P-384:P-521:X448",
 	 .help = "Allowed groups for the key exchange, in order of preference and separated by "
 		 "colons. `system` means those of OpenSSL and its `openssl.cnf`."},
 	{"dhparam", STRING(lb_tls_config, dhparam), RANGE(1, PATH_BYTES), RARE,
