@@ -184,7 +184,8 @@ char *lb_stmt_choice(const struct lb_stmt *s, const char *word, const char *list
 	lb_stmt_fail(s, "%s: expected %s, found \"%.40s\"", lb_stmt_word(s, 0), list, text);
 }
 
-const char *lb_stmt_fixed(const struct lb_stmt *s, const char *word)
+/* Replaces the variables of <word>. If it <is_output>, each needs a value, and gets a remark. */
+static const char *stmt_fill_in(const struct lb_stmt *s, const char *word, bool is_output)
 {
 	struct lb_buffer b = {.job = s->job};
 
@@ -204,14 +205,25 @@ const char *lb_stmt_fixed(const struct lb_stmt *s, const char *word)
 		if (fallback)
 			*fallback = '\0';
 		value = s->job->isolated ? NULL : getenv(name);
-		if (!value && !fallback)
+		if (is_output && !value && !fallback)
 			lb_stmt_fail(s, "%s needs a value here: run lb-import with this variable",
 				     name);
-		lb_remark_note(s, "the output has the %s of %s, not the variable",
-			       value ? "present value" : "default", name);
-		for (value = value ?: fallback + 2; *value; value++)
+		if (is_output)
+			lb_remark_note(s, "the output has the %s of %s, not the variable",
+				       value ? "present value" : "default", name);
+		for (value = value ?: fallback ? fallback + 2 : ""; *value; value++)
 			lb_word_add_byte(&b, *value);
 		word = end + 1;
 	}
 	return lb_buffer_take(&b);
+}
+
+const char *lb_stmt_fixed(const struct lb_stmt *s, const char *word)
+{
+	return stmt_fill_in(s, word, true);
+}
+
+const char *lb_stmt_guess(const struct lb_stmt *s, const char *word)
+{
+	return stmt_fill_in(s, word, false);
 }

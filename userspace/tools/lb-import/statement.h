@@ -61,5 +61,7 @@ char *lb_stmt_choice(const struct lb_stmt *s, const char *word, const char *list
 		     int (*compare)(const char *, const char *));
 /* <word> of <s> with the present values of its variables, for places that cannot keep them. */
 const char *lb_stmt_fixed(const struct lb_stmt *s, const char *word);
+/* The same to find out what kind of text <word> is. A variable without a value is empty. */
+const char *lb_stmt_guess(const struct lb_stmt *s, const char *word);
 
 #endif

@@ -115,6 +115,21 @@ static const char *haproxy_expand(const struct lb_stmt *s, const char *word)
 	return lb_buffer_take(&b);
 }
 
+/* See lb_haproxy_address.host. HAProxy needs no brackets before a port, but lb.yaml does. */
+static const char *haproxy_host(const struct lb_stmt *s, const char *host, bool has_port)
+{
+	const char *guess = lb_stmt_guess(s, host);
+	size_t size = strlen(host);
+
+	if (lb_word_has_variable(host))
+		return has_port && guess[0] != '[' && strchr(guess, ':')
+			       ? lb_job_print(s->job, "[%s]", host)
+			       : host;
+	return size >= 2 && host[0] == '[' && host[size - 1] == ']'
+		       ? lb_job_copy(s->job, host + 1, size - 2)
+		       : host;
+}
+
 bool lb_haproxy_address(const struct lb_stmt *s, const char *word, struct lb_haproxy_address *ret)
 {
 	const char *family = word, *colon = NULL, *at = strchr(word, '@');
@@ -131,10 +146,7 @@ bool lb_haproxy_address(const struct lb_stmt *s, const char *word, struct lb_hap
 			colon = *at == ':' ? at : NULL;
 	size = colon ? (size_t)(colon - word) : strlen(word);
 	ret->port = colon ? colon + 1 : "";
-	if (size >= 2 && word[0] == '[' && word[size - 1] == ']')
-		ret->host = lb_job_copy(s->job, word + 1, size - 2);
-	else
-		ret->host = lb_job_copy(s->job, word, size);
+	ret->host = haproxy_host(s, lb_job_copy(s->job, word, size), colon);
 	if (!strcmp(ret->host, "0"))
 		ret->host = "0.0.0.0";
 	if (lb_word_among(family, "ipv6@*|tcp6@*|udp6@*|stream+ipv6@*") &&
