@@ -18,11 +18,17 @@ const struct lb_check_ops *lb_check_ops_of(const struct lb_health_check_config *
 	return all[config->protocol];
 }
 
-void lb_answer_init(struct lb_answer *a, const struct lb_health_check_config *config)
+void lb_answer_init_in(struct lb_answer *a, const struct lb_health_check_config *config,
+		       struct lb_check_manner manner)
 {
-	*a = (struct lb_answer){.config = config};
+	*a = (struct lb_answer){.config = config, .manner = manner};
 	if (lb_check_ops_of(config)->begin)
 		lb_check_ops_of(config)->begin(a);
+}
+
+void lb_answer_init(struct lb_answer *a, const struct lb_health_check_config *config)
+{
+	lb_answer_init_in(a, config, (struct lb_check_manner){0});
 }
 
 void lb_answer_fini(struct lb_answer *a)
@@ -146,6 +152,15 @@ void lb_answer_say(struct lb_answer *a, const void *bytes, size_t n)
 	a->reply_len += n;
 }
 
+void lb_answer_warn(struct lb_answer *a, const char *format, ...)
+{
+	va_list args;
+
+	va_start(args, format);
+	(void)vsnprintf(a->warning, sizeof(a->warning), format, args);
+	va_end(args);
+}
+
 enum lb_verdict lb_answer_bad(struct lb_answer *a, const char *format, ...)
 {
 	va_list args;
@@ -154,6 +169,12 @@ enum lb_verdict lb_answer_bad(struct lb_answer *a, const char *format, ...)
 	(void)vsnprintf(a->cause, sizeof(a->cause), format, args);
 	va_end(args);
 	return LB_VERDICT_BAD;
+}
+
+enum lb_verdict lb_answer_impaired(struct lb_answer *a, const char *cause)
+{
+	a->impaired = true;
+	return lb_answer_bad(a, "%s", cause);
 }
 
 enum lb_verdict lb_answer_strange(struct lb_answer *a, const char *cause)

@@ -20,16 +20,28 @@ enum lb_verdict { LB_VERDICT_MORE, LB_VERDICT_GOOD, LB_VERDICT_BAD };
 /* Room for lb_answer_explain(). Each quoted byte may become an escape of four characters. */
 #define LB_ANSWER_CAUSE_BYTES (160 + 4 * LB_ANSWER_SEEN_MAX)
 
+/* What a conversation knows of the checks before it. All zero: it is an ordinary one. */
+struct lb_check_manner {
+	bool modest; /* it leaves out what the server has denied: see lb_answer.denied */
+	bool proven; /* the server has let an earlier check in */
+	bool wary;   /* the last check has not passed in full, or there was none */
+	/* If this session is known, the conversation is no check, and only cancels its query. */
+	struct lb_login_session cancels;
+};
+
 /* One check's conversation with a backend. */
 struct lb_answer {
 	const struct lb_health_check_config *config;
+	struct lb_check_manner manner;
 	char cause[128];   /* after LB_VERDICT_BAD: what was wrong, in a few words */
 	bool strange;      /* <cause> does not say what the backend has sent */
 	bool late;         /* <cause> says that the time is over */
 	bool starved;      /* BAD, because this host has no memory: the check does not count */
 	bool pauses;       /* BAD, because the backend asks for a pause: see health.h */
+	bool impaired;     /* BAD, but the backend is better than none: see LB_PROBE_IMPAIRED */
+	bool denied;       /* GOOD, but the server has denied something, and may count that */
 	bool secure;       /* the connection has TLS; set by the caller */
-	char warning[160]; /* after LB_VERDICT_GOOD: what the operator should know, if anything */
+	char warning[320]; /* after LB_VERDICT_GOOD: what the operator should know, if anything */
 	/*
 	 * For protocols that begin TLS in their own way. The caller sets <wants_tls> until the
 	 * handshake is complete. The protocol sets <start_tls> when the handshake is to follow its
@@ -45,6 +57,8 @@ struct lb_answer {
 	 */
 	char reply[LB_CHECK_TURN_MAX];
 	size_t reply_len;
+	char aside[32]; /* another datagram, for a backend that leaves the first one unanswered */
+	size_t aside_len;
 	char seen[LB_ANSWER_SEEN_MAX]; /* the first bytes of the answer */
 	size_t seen_count;             /* a protocol sets it to 0 when another answer begins */
 	/* The rest belongs to the protocol, and is zero at first. */
@@ -73,6 +87,8 @@ struct lb_check_ops {
 	void (*request)(const struct lb_health_check_config *config, const char *host, FILE *out);
 	/* Begins a conversation, as with lb_answer_say(). May be NULL. */
 	void (*begin)(struct lb_answer *a);
+	/* Whether the conversation that has just begun needs no answer. NULL: it always does. */
+	bool (*needs_no_answer)(const struct lb_answer *a);
 	/*
 	 * See lb_answer_feed(). It must come to a verdict within a bounded number of bytes. NULL:
 	 * the protocol works only by datagram.
@@ -100,6 +116,9 @@ const struct lb_check_ops *lb_check_ops_of(const struct lb_health_check_config *
 
 /* Prepares <a> for a new answer. <config> must outlive <a>. */
 void lb_answer_init(struct lb_answer *a, const struct lb_health_check_config *config);
+/* The same for a conversation that may be no ordinary one. */
+void lb_answer_init_in(struct lb_answer *a, const struct lb_health_check_config *config,
+		       struct lb_check_manner manner);
 /* Frees what a conversation without a verdict holds. May be called again, and for a zeroed <a>. */
 void lb_answer_fini(struct lb_answer *a);
 /*
@@ -131,9 +150,14 @@ const char *lb_answer_explain(const struct lb_answer *a, const char *cause,
 void lb_answer_say(struct lb_answer *a, const void *bytes, size_t n);
 /* Appends to a->seen as much as fits. lb_answer_feed() does so with all bytes. */
 void lb_answer_see(struct lb_answer *a, const char *bytes, size_t n);
+/* Sets a->warning. */
+__attribute__((format(printf, 2, 3))) void lb_answer_warn(struct lb_answer *a, const char *format,
+							  ...);
 /* Sets a->cause, and returns BAD. */
 __attribute__((format(printf, 2, 3))) enum lb_verdict lb_answer_bad(struct lb_answer *a,
 								    const char *format, ...);
+/* The same for a backend that is better than none. */
+enum lb_verdict lb_answer_impaired(struct lb_answer *a, const char *cause);
 /* The same for an answer that is not of the protocol. The log then quotes its first bytes. */
 enum lb_verdict lb_answer_strange(struct lb_answer *a, const char *cause);
 

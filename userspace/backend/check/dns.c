@@ -4,7 +4,14 @@
  * the id and the question, and have an accepted response code. Its records do not matter, so a
  * truncated answer passes too.
  *
- * a->number is the id. Over TCP, a->message collects the length and the beginning of the answer.
+ * A resolver needs its uplink for the default question, but not for its own zones. If it fails that
+ * question, it is only impaired. Some then send no answer at all, so a second question tells them
+ * from dead ones: `id.server` (RFC 4892), which a server answers or refuses by itself. By datagram
+ * it goes with the repetition. Over TCP it must come first, because servers may answer in order. So
+ * only a wary check asks it there.
+ *
+ * a->number is the id, and a->stage is 1 after an answer to the second question. Over TCP,
+ * a->message collects the length and the beginning of an answer.
  */
 #include <ctype.h>
 #include <sys/param.h>
@@ -27,6 +34,33 @@
 #define RCODE 0x0fu
 
 #define CLASS_IN 1u
+
+/* The second question, after its id: the header, the name, the type TXT and the class CH. */
+#define SECOND_QUESTION "\0\0\0\1\0\0\0\0\0\0\2id\6server\0\0\x10\0\3"
+
+static bool dns_is_default(const struct lb_health_check_config *config)
+{
+	return !config->dns_name && !config->expect_rcode_count;
+}
+
+static uint32_t dns_second_id(const struct lb_answer *a)
+{
+	return a->number ^ 0xffff;
+}
+
+static void dns_prepare_second(struct lb_answer *a)
+{
+	uint8_t length[LENGTH_BYTES];
+
+	lb_be_put((uint8_t *)a->aside, dns_second_id(a), 2);
+	memcpy(a->aside + 2, SECOND_QUESTION, sizeof(SECOND_QUESTION) - 1);
+	a->aside_len = 2 + sizeof(SECOND_QUESTION) - 1;
+	if (a->config->by_datagram)
+		return;
+	lb_be_put(length, a->aside_len, sizeof(length));
+	lb_answer_say(a, length, sizeof(length));
+	lb_answer_say(a, a->aside, a->aside_len);
+}
 
 /* Writes the question of the check, and returns its size. The configuration has a sound name. */
 static size_t dns_write_question(const struct lb_health_check_config *config,
@@ -56,6 +90,8 @@ static void dns_begin(struct lb_answer *a)
 	if (getrandom(header, 2, GRND_NONBLOCK) < 0)
 		header[0] = 1;
 	a->number = (uint32_t)lb_be_get(header, 2);
+	if (dns_is_default(a->config) && (a->config->by_datagram || a->manner.wary))
+		dns_prepare_second(a);
 	if (!a->config->by_datagram)
 		lb_answer_say(a, length, sizeof(length));
 	lb_answer_say(a, header, sizeof(header));
@@ -97,6 +133,10 @@ static enum lb_verdict dns_judge(struct lb_answer *a, const uint8_t *message, si
 
 	if (n < HEADER_BYTES || (message[2] & (IS_ANSWER | OPCODE)) != IS_ANSWER)
 		return lb_answer_strange(a, "the answer is not that of DNS");
+	if (a->aside_len && !a->stage && lb_be_get(message, 2) == dns_second_id(a)) {
+		a->stage = 1;
+		return LB_VERDICT_MORE;
+	}
 	rcode = (enum lb_dns_rcode)(message[3] & RCODE);
 	/* A server that has not read the question sends only a header. */
 	is_bare_error = !lb_be_get(message + 4, 2) && rcode && rcode != LB_DNS_NXDOMAIN;
@@ -105,6 +145,7 @@ static enum lb_verdict dns_judge(struct lb_answer *a, const uint8_t *message, si
 		return lb_answer_bad(a, "the answer is to another question");
 	if (dns_accepts(a->config, rcode))
 		return LB_VERDICT_GOOD;
+	a->impaired = dns_is_default(a->config) && rcode == LB_DNS_SERVFAIL;
 	if (rcode < LB_ARRAY_SIZE(words))
 		return lb_answer_bad(a, "response code %s", words[rcode]);
 	return lb_answer_bad(a, "response code %u", (unsigned int)rcode);
@@ -115,30 +156,51 @@ static enum lb_verdict dns_take(struct lb_answer *a, const char *datagram, size_
 {
 	const uint8_t *message = (const uint8_t *)datagram;
 
-	if (n >= HEADER_BYTES && lb_be_get(message, 2) != a->number)
+	if (n >= HEADER_BYTES && lb_be_get(message, 2) != a->number &&
+	    (!a->aside_len || a->stage || lb_be_get(message, 2) != dns_second_id(a)))
 		return LB_VERDICT_MORE;
 	return dns_judge(a, message, n);
 }
 
-static enum lb_verdict dns_feed(struct lb_answer *a, const char *bytes, size_t n)
+static enum lb_verdict dns_feed_byte(struct lb_answer *a, char c)
 {
 	const uint8_t *kept = (const uint8_t *)a->message;
-	size_t needed;
+	enum lb_verdict verdict = LB_VERDICT_MORE;
+	size_t size, needed;
 
-	n = MIN(n, sizeof(a->message) - a->at);
-	if (n)
-		memcpy(a->message + a->at, bytes, n);
-	a->at += (uint32_t)n;
-	if (a->at < LENGTH_BYTES)
+	if (a->at < sizeof(a->message))
+		a->message[a->at] = c;
+	if (++a->at < LENGTH_BYTES)
 		return LB_VERDICT_MORE;
-	needed = MIN(lb_be_get(kept, 2), HEADER_BYTES + QUESTION_MAX);
-	if (a->at < LENGTH_BYTES + needed)
+	size = lb_be_get(kept, LENGTH_BYTES);
+	needed = MIN(size, HEADER_BYTES + QUESTION_MAX);
+	if (a->at == LENGTH_BYTES + needed)
+		verdict = dns_judge(a, kept + LENGTH_BYTES, needed);
+	if (a->at == LENGTH_BYTES + size)
+		a->at = 0;
+	return verdict;
+}
+
+static enum lb_verdict dns_feed(struct lb_answer *a, const char *bytes, size_t n)
+{
+	enum lb_verdict verdict = LB_VERDICT_MORE;
+
+	for (size_t i = 0; i < n && verdict == LB_VERDICT_MORE; i++)
+		verdict = dns_feed_byte(a, bytes[i]);
+	return verdict;
+}
+
+static enum lb_verdict dns_end(struct lb_answer *a, bool closed)
+{
+	if (!a->stage)
 		return LB_VERDICT_MORE;
-	return dns_judge(a, kept + LENGTH_BYTES, needed);
+	/* The server may take only one question on each connection. */
+	return closed ? LB_VERDICT_GOOD : lb_answer_impaired(a, "no answer about the root zone");
 }
 
 const struct lb_check_ops lb_check_dns = {
 	.begin = dns_begin,
 	.feed = dns_feed,
 	.take = dns_take,
+	.end = dns_end,
 };

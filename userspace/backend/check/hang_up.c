@@ -146,9 +146,13 @@ static void hang_up_release(struct lb_task *t)
 
 static void hang_up_close(struct hang_up *h)
 {
+	static const struct linger reset = {.l_onoff = 1, .l_linger = 0};
 	struct lb_loop *loop = h->set->loop;
 
-	(void)hang_up_shut(h);
+	if (h->c.unheard && !h->bytes)
+		(void)setsockopt(h->c.fd, SOL_SOCKET, SO_LINGER, &reset, sizeof(reset));
+	else
+		(void)hang_up_shut(h);
 	lb_timer_stop(loop, &h->timer);
 	lb_watch_remove(loop, &h->watch);
 	lb_tls_context_release_ssl(h->c.ssl);
@@ -186,6 +190,15 @@ static void hang_up_on_time(struct lb_timer *t)
 	lb_timer_start(h->set->loop, t, REST_MS - MOMENT_MS);
 }
 
+/* Returns the hang-up to cut short. A login or query that is left unfinished does the most harm. */
+static struct hang_up *hang_up_find_spare(struct lb_hang_ups *set)
+{
+	lb_list_for_each (node, &set->all)
+		if (!hang_up_of(node)->c.login)
+			return hang_up_of(node);
+	return hang_up_of(set->all.next);
+}
+
 void lb_hang_up(struct lb_hang_ups *set, const struct lb_check_connection *c)
 {
 	struct hang_up *h = calloc(1, sizeof(*h));
@@ -211,7 +224,7 @@ void lb_hang_up(struct lb_hang_ups *set, const struct lb_check_connection *c)
 	}
 	lb_timer_start(set->loop, &h->timer, c->server_closes ? MOMENT_MS : REST_MS);
 	if (set->count > lb_hang_ups_most(set->backends))
-		hang_up_cut_short(hang_up_of(set->all.next));
+		hang_up_cut_short(hang_up_find_spare(set));
 }
 
 void lb_hang_ups_init(struct lb_hang_ups *set, struct lb_loop *loop)

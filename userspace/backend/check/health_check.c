@@ -7,9 +7,11 @@
 #include <stdlib.h>
 
 #include "backend/check/probe.h"
+#include "backend/check/slots.h"
 #include "backend/source/source.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "base/fd_budget.h"
 #include "base/hash.h"
 #include "base/server_addr.h"
 #include "base/unix_addr.h"
@@ -19,38 +21,48 @@
 
 /* Host names have 253 characters at most, and `host` has 255. */
 #define NAME_BYTES 256
+/* Least time between two warnings about a backend. */
+#define WARN_MS 60000u
 
 struct lb_health_check {
-	struct lb_list all_node, wait_node;
+	struct lb_list all_node;
+	struct lb_check_slot slot;
 	struct lb_health_checks *all;
 	struct lb_backend *backend;
 	struct lb_health_check_config config; /* see lb_config_check_of() */
 	struct lb_health health;
 	struct lb_probe probe;
-	struct lb_timer timer; /* until the next check */
+	struct lb_timer timer; /* until the next check, or until a running one is no longer young */
 	char *request;
 	char server_name[NAME_BYTES]; /* requested and verified over TLS */
 	bool lacks_tls;    /* a reload has replaced the TLS contexts, and not yet the rule */
 	uint64_t since_ms; /* when the state last changed; 0: it never has */
 	void *watcher;
-	bool of_udp; /* its rule is one for UDP */
-	bool running;
+	bool of_udp;        /* its rule is one for UDP */
+	bool cancels;       /* the check has its result, and now cancels its query */
+	bool is_first;      /* no check had ended before this one */
 	bool trusts;        /* no check is needed: other nodes report the same state */
 	bool doubted;       /* flows to the backend have failed since the last check began */
-	bool warned;        /* since the check was last changed */
 	bool admits_others; /* a check has passed without its floating source, since that moved */
 	uint64_t begun_ns;  /* when the last check began */
 	uint64_t passed_ns; /* when the last check that has ended began; 0: it failed */
 	uint64_t asked_ms;  /* when the last check ended */
+	struct {
+		bool sound;  /* see lb_health_check_is_sound() */
+		bool proven; /* see lb_check_manner */
+		struct lb_denials denials;
+		uint64_t
+			warning; /* hash of the warning that the log has, and that holds; 0: none */
+		uint64_t warned_ms; /* 0: never */
+	} learnt;                   /* from the checks since their configuration last changed */
 	struct lb_task release;
 };
 
 struct lb_health_checks {
 	struct lb_health_checks_opts opts;
 	struct lb_list checks;
-	uint32_t running;
 	bool held; /* all checks wait for lb_health_checks_release() */
-	struct lb_list waiting;
+	struct lb_check_slots slots;
 	struct lb_hang_ups hang_ups;
 	uint64_t random;
 };
@@ -141,11 +153,26 @@ static int check_build_request(struct lb_health_check *c, const char *host)
 
 static void check_run(struct lb_health_check *c)
 {
-	c->all->running++;
-	c->running = true;
+	struct lb_loop *loop = c->all->opts.loop;
+
 	c->doubted = false;
+	c->is_first = !c->asked_ms;
 	c->begun_ns = lb_clock_ns();
+	c->probe.manner = (struct lb_check_manner){
+		.modest = lb_loop_now_ms(loop) < c->learnt.denials.until_ms,
+		.proven = c->learnt.proven,
+		.wary = !c->learnt.sound,
+	};
+	lb_timer_start(loop, &c->timer, LB_CHECK_YOUNG_MS);
 	lb_probe_start(&c->probe);
+}
+
+static void check_run_waiting(struct lb_health_checks *h)
+{
+	struct lb_check_slot *slot;
+
+	while (!h->held && (slot = lb_check_slots_next(&h->slots)))
+		check_run(lb_container_of(slot, struct lb_health_check, slot));
 }
 
 /*
@@ -164,6 +191,11 @@ static void check_on_due(struct lb_timer *t)
 	struct lb_health_check *c = lb_container_of(t, struct lb_health_check, timer);
 	uint64_t now = lb_loop_now_ms(c->all->opts.loop), until_ms;
 
+	if (c->slot.running) {
+		lb_check_slot_age(&c->all->slots, &c->slot);
+		check_run_waiting(c->all);
+		return;
+	}
 	/* lb_health_checks_renew() follows, and starts the timer again. */
 	if (c->lacks_tls)
 		return;
@@ -172,22 +204,8 @@ static void check_on_due(struct lb_timer *t)
 		lb_timer_start(c->all->opts.loop, t, until_ms > now ? until_ms - now : 1);
 		return;
 	}
-	if (!c->all->held && c->all->running < LB_PROBES_MAX) {
-		check_run(c);
-		return;
-	}
-	lb_list_append(&c->all->waiting, &c->wait_node);
-}
-
-static void check_run_next(struct lb_health_checks *h)
-{
-	struct lb_health_check *c;
-
-	if (lb_list_empty(&h->waiting))
-		return;
-	c = lb_container_of(h->waiting.next, struct lb_health_check, wait_node);
-	lb_list_remove(&c->wait_node);
-	check_run(c);
+	lb_check_slot_ask(&c->all->slots, &c->slot);
+	check_run_waiting(c->all);
 }
 
 void lb_health_checks_hold(struct lb_health_checks *h)
@@ -198,8 +216,7 @@ void lb_health_checks_hold(struct lb_health_checks *h)
 void lb_health_checks_release(struct lb_health_checks *h)
 {
 	h->held = false;
-	for (uint32_t i = h->running; i < LB_PROBES_MAX; i++)
-		check_run_next(h);
+	check_run_waiting(h);
 }
 
 /* Returns the pause before a check that is needed soon. */
@@ -287,31 +304,73 @@ static bool check_misses_source(const struct lb_health_check *c)
 	return p->source.sa.sa_family && !lb_own_address_is_here(&p->source);
 }
 
+static void check_warn(struct lb_health_check *c, const char *warning)
+{
+	uint64_t hash = *warning ? lb_hash(warning, strlen(warning)) : 0;
+
+	if (!hash)
+		c->learnt.warning = 0;
+	if (hash == c->learnt.warning || !c->all->opts.warned ||
+	    (c->learnt.warned_ms && c->asked_ms < c->learnt.warned_ms + WARN_MS))
+		return;
+	c->learnt.warning = hash;
+	c->learnt.warned_ms = c->asked_ms;
+	c->all->opts.warned(c->watcher, c->backend, warning);
+}
+
+/* Notes what the next checks need to know. Returns the result that counts. */
+static enum lb_probe_result check_learn(struct lb_health_check *c, enum lb_probe_result result,
+					const char *cause)
+{
+	struct lb_answer *a = &c->probe.answer;
+
+	c->learnt.sound = result == LB_PROBE_GOOD;
+	if (c->learnt.sound && !a->manner.modest) {
+		c->learnt.proven = !a->denied;
+		lb_denials_note(&c->learnt.denials, a->denied, c->asked_ms);
+	}
+	if (result != LB_PROBE_IMPAIRED)
+		return result;
+	if (c->all->opts.has_better(c->watcher))
+		return LB_PROBE_BAD;
+	lb_answer_warn(a, "only because no other backend does better: %s", cause);
+	return LB_PROBE_GOOD;
+}
+
+static void check_judge(struct lb_health_check *c, enum lb_probe_result result, const char *cause)
+{
+	struct lb_health_checks *h = c->all;
+
+	c->admits_others |= result == LB_PROBE_GOOD && c->probe.lacks_source;
+	if (result == LB_PROBE_SKIPPED || (result == LB_PROBE_BAD && check_misses_source(c)))
+		return;
+	result = check_learn(c, result, cause);
+	if (result == LB_PROBE_GOOD)
+		cause = NULL;
+	if (h->opts.answered)
+		h->opts.answered(c->watcher, cause);
+	check_note(c, result, cause);
+	if (result == LB_PROBE_GOOD)
+		check_warn(c, c->probe.answer.warning);
+}
+
 static void check_on_done(struct lb_probe *p, enum lb_probe_result result, const char *cause)
 {
 	struct lb_health_check *c = lb_container_of(p, struct lb_health_check, probe);
 	struct lb_health_checks *h = c->all;
-	bool first = !c->asked_ms;
 
-	h->running--;
-	c->running = false;
 	c->asked_ms = lb_loop_now_ms(h->opts.loop);
-	c->admits_others |= result == LB_PROBE_GOOD && p->lacks_source;
-	if (result == LB_PROBE_BAD && check_misses_source(c))
-		result = LB_PROBE_SKIPPED;
-	if (result != LB_PROBE_SKIPPED && h->opts.answered)
-		h->opts.answered(c->watcher, result == LB_PROBE_GOOD ? NULL : cause);
-	if (result != LB_PROBE_SKIPPED)
-		check_note(c, result, cause);
-	if (result == LB_PROBE_GOOD && *p->answer.warning && !c->warned && h->opts.warned) {
-		c->warned = true;
-		h->opts.warned(c->watcher, c->backend, p->answer.warning);
-	}
-	lb_timer_start(h->opts.loop, &c->timer, check_pause_ms(c, first));
+	if (!c->cancels)
+		check_judge(c, result, cause);
+	c->cancels = !c->cancels && lb_probe_cancel_query(p);
+	if (c->cancels)
+		return;
+	lb_check_slot_release(&h->slots, &c->slot);
+	lb_timer_start(h->opts.loop, &c->timer, check_pause_ms(c, c->is_first));
 	/* The backend may have answered before the flows failed. */
 	if (c->doubted)
 		lb_health_check_doubt(c);
-	check_run_next(h);
+	check_run_waiting(h);
 }
 
 void lb_health_checks_look_again(struct lb_health_checks *h)
@@ -327,6 +386,11 @@ void lb_health_checks_look_again(struct lb_health_checks *h)
 	}
 }
 
+bool lb_health_check_is_sound(const struct lb_health_check *c)
+{
+	return c->learnt.sound;
+}
+
 bool lb_health_check_trusts(const struct lb_health_check *c)
 {
 	return c->trusts;
@@ -334,7 +398,7 @@ bool lb_health_check_trusts(const struct lb_health_check *c)
 
 bool lb_health_check_passed_since(struct lb_health_check *c, uint64_t since_ns)
 {
-	if (c->begun_ns < since_ns && !c->running && lb_list_empty(&c->wait_node)) {
+	if (c->begun_ns < since_ns && !lb_check_slot_is_taken(&c->slot)) {
 		c->doubted = true;
 		c->trusts = false;
 		lb_timer_start(c->all->opts.loop, &c->timer, 0);
@@ -347,7 +411,7 @@ void lb_health_check_doubt(struct lb_health_check *c)
 	uint64_t now = lb_loop_now_ms(c->all->opts.loop), next;
 
 	c->doubted = c->health.up;
-	if (!c->doubted || c->running || !lb_list_empty(&c->wait_node))
+	if (!c->doubted || lb_check_slot_is_taken(&c->slot))
 		return;
 	next = c->asked_ms + check_soon_ms(c);
 	/* To start a timer that is due would put it off, with every failure anew. */
@@ -370,7 +434,7 @@ int lb_health_checks_new(struct lb_health_checks **ret, const struct lb_health_c
 	h->opts = *opts;
 	h->random = lb_loop_now_ns(opts->loop) | 1;
 	lb_list_init(&h->checks);
-	lb_list_init(&h->waiting);
+	lb_check_slots_init(&h->slots, lb_check_slots_most(lb_fds_raise_limit()));
 	lb_hang_ups_init(&h->hang_ups, opts->loop);
 	*ret = h;
 	return 0;
@@ -477,8 +541,8 @@ static int check_set_setup(struct lb_health_check *c, const struct setup *r)
 }
 
 int lb_health_checks_add(struct lb_health_checks *h, const struct lb_rule_config *rule,
-			 const struct lb_check_contexts *tls, struct lb_backend *b, void *watcher,
-			 struct lb_health_check **ret)
+			 uint32_t rule_index, const struct lb_check_contexts *tls,
+			 struct lb_backend *b, void *watcher, struct lb_health_check **ret)
 {
 	LB_AUTO(check_free) struct lb_health_check *c = calloc(1, sizeof(*c));
 	struct setup setup;
@@ -502,7 +566,7 @@ int lb_health_checks_add(struct lb_health_checks *h, const struct lb_rule_config
 	lb_probe_init(&c->probe);
 	lb_timer_init(&c->timer, check_on_due);
 	lb_health_init(&c->health, &c->config);
-	lb_list_init(&c->wait_node);
+	lb_check_slot_init(&h->slots, &c->slot, rule_index);
 	lb_list_append(&h->checks, &c->all_node);
 	h->hang_ups.backends++;
 	lb_timer_start(h->opts.loop, &c->timer, 0);
@@ -521,7 +585,7 @@ static void check_stop(struct lb_health_check *c)
 {
 	lb_timer_stop(c->all->opts.loop, &c->timer);
 	lb_probe_stop(&c->probe);
-	lb_list_remove(&c->wait_node);
+	lb_check_slot_release(&c->all->slots, &c->slot);
 	lb_list_remove(&c->all_node);
 }
 
@@ -529,13 +593,11 @@ static void check_stop(struct lb_health_check *c)
 static void check_give_up(struct lb_health_check *c)
 {
 	lb_probe_stop(&c->probe);
-	lb_list_remove(&c->wait_node);
-	if (!c->running)
-		return;
-	c->running = false;
-	c->doubted = c->health.up; /* what made this check necessary still holds */
-	c->all->running--;
-	check_run_next(c->all);
+	if (c->slot.running)
+		c->doubted = c->health.up; /* what made this check necessary still holds */
+	c->cancels = false;
+	lb_check_slot_release(&c->all->slots, &c->slot);
+	check_run_waiting(c->all);
 }
 
 void lb_health_checks_follow_sources(struct lb_health_checks *h)
@@ -564,7 +626,7 @@ int lb_health_checks_renew(struct lb_health_check *c, const struct lb_rule_confi
 	c->probe.other_source = setup.source;
 	if (!changed)
 		return 0;
-	c->warned = false;
+	memset(&c->learnt, 0, sizeof(c->learnt));
 	lb_timer_start(c->all->opts.loop, &c->timer, 0);
 	return check_set_setup(c, &setup);
 }

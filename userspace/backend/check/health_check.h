@@ -4,8 +4,8 @@
  * health.h defines when that is. This file decides nothing about flows.
  *
  * The first check of a backend is due at once. Later ones are spread at random, so
- * that the backends are not all checked at the same moment. At most LB_PROBES_MAX checks run at a
- * time; further ones wait until one ends.
+ * that the backends are not all checked at the same moment. A check that is due may have to wait
+ * for a slot (slots.h).
  *
  * The loop's thread calls these functions, unless a comment says otherwise.
  */
@@ -15,9 +15,6 @@
 #include "backend/check/health.h"
 #include "backend/pool.h"
 #include "loop/loop.h"
-
-/* Most checks that run at the same time. Each uses one descriptor. */
-#define LB_PROBES_MAX 256u
 
 struct lb_check_contexts;
 struct lb_health_checks;
@@ -39,8 +36,10 @@ struct lb_health_checks_opts {
 	void (*changed)(const struct lb_health_change *change);
 	/* Reports the result of each check, before changed(). <cause> NULL: good. May be NULL. */
 	void (*answered)(void *watcher, const char *cause);
-	/* A check has passed without doing all that it should. Reported once. May be NULL. */
+	/* A check has passed, but not in full. Reported when that is news. May be NULL. */
 	void (*warned)(void *watcher, const struct lb_backend *backend, const char *warning);
+	/* Whether clients can go to another backend that lb_health_check_is_sound(). */
+	bool (*has_better)(void *watcher);
 	/*
 	 * For checks whose results the nodes of a cluster share (health_check.share): whether other
 	 * nodes have found the same state <up>. This node then need not check the backend before
@@ -57,12 +56,13 @@ void lb_health_checks_hold(struct lb_health_checks *h);
 void lb_health_checks_release(struct lb_health_checks *h);
 /*
  * Checks <b> periodically, as <rule> configures it; the first check is due at once. <rule> and <b>
- * must outlive *ret. Checks over TLS take a reference to a context of <tls>. Returns 0 or
- * -ENOMEM. Called by the loop's thread, or before the loop runs.
+ * must outlive *ret. Checks with the same <rule_index> share their slots. Checks over TLS take a
+ * reference to a context of <tls>. Returns 0 or -ENOMEM. Called by the loop's thread, or before the
+ * loop runs.
  */
 int lb_health_checks_add(struct lb_health_checks *h, const struct lb_rule_config *rule,
-			 const struct lb_check_contexts *tls, struct lb_backend *b, void *watcher,
-			 struct lb_health_check **ret);
+			 uint32_t rule_index, const struct lb_check_contexts *tls,
+			 struct lb_backend *b, void *watcher, struct lb_health_check **ret);
 /*
  * Configures the checks by <rule> from now on; <rule> must outlive <c>. The known state of the
  * backend stays. If <changed> says that `health_check` differs, or the check connects in another
@@ -75,6 +75,8 @@ int lb_health_checks_renew(struct lb_health_check *c, const struct lb_rule_confi
 struct lb_health lb_health_check_state(const struct lb_health_check *c);
 /* Replaces that state, without a report. */
 void lb_health_check_set_state(struct lb_health_check *c, struct lb_health state);
+/* Whether the last check has passed, and not just because no backend did better. */
+bool lb_health_check_is_sound(const struct lb_health_check *c);
 /* Whether this node skips its checks because other nodes report the same state. */
 bool lb_health_check_trusts(const struct lb_health_check *c);
 /*

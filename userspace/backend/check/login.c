@@ -38,14 +38,6 @@ static enum lb_verdict login_take_byte(struct lb_answer *a, const struct lb_logi
 	return p->judge(a, a->message + head, kept - head);
 }
 
-void lb_login_goodbye(struct lb_answer *a, const struct lb_login_protocol *p)
-{
-	if (a->login.stage <= LB_LOGIN_LOGIN || a->login.left)
-		return;
-	a->login.left = true;
-	p->say_goodbye(a);
-}
-
 enum lb_verdict lb_login_feed(struct lb_answer *a, const struct lb_login_protocol *p,
 			      const char *bytes, size_t n)
 {
@@ -55,7 +47,8 @@ enum lb_verdict lb_login_feed(struct lb_answer *a, const struct lb_login_protoco
 		verdict = login_take_byte(a, p, bytes[i]);
 	if (verdict == LB_VERDICT_MORE)
 		return verdict;
-	lb_login_goodbye(a, p);
+	if (a->login.stage > LB_LOGIN_LOGIN)
+		p->say_goodbye(a);
 	return *a->tls_fault ? lb_answer_bad(a, "TLS: %s", a->tls_fault) : verdict;
 }
 
@@ -112,7 +105,7 @@ enum lb_verdict lb_login_refused(struct lb_answer *a, enum lb_refusal refusal, c
 		return LB_VERDICT_GOOD;
 	if (refusal == LB_REFUSAL_RESTRICTED)
 		return lb_answer_bad(a, "the query was not run: %s", reason);
-	snprintf(a->warning, sizeof(a->warning), "the query was not run: %.127s", reason);
+	lb_answer_warn(a, "the query was not run: %.127s", reason);
 	return LB_VERDICT_GOOD;
 }
 

@@ -5,6 +5,9 @@
  *
  * A server that refuses just this check is alive (login_refusal.h). That is enough, unless the
  * check has a password or a role: then it must get in.
+ *
+ * A server goes on with a query whose client has left, and keeps its session meanwhile. So a query
+ * that takes too long is cancelled over a second connection: see lb_check_manner.cancels.
  */
 #ifndef LB_BACKEND_CHECK_LOGIN_H
 #define LB_BACKEND_CHECK_LOGIN_H
@@ -41,8 +44,6 @@ struct lb_login_protocol {
  */
 enum lb_verdict lb_login_feed(struct lb_answer *a, const struct lb_login_protocol *p,
 			      const char *bytes, size_t n);
-/* Says goodbye, once. Within a login there is none to say. */
-void lb_login_goodbye(struct lb_answer *a, const struct lb_login_protocol *p);
 /* The login or a query has succeeded. Sends the next query, or returns the verdict. */
 enum lb_verdict lb_login_go_on(struct lb_answer *a, const struct lb_login_protocol *p);
 /* The server goes no further with this check, for the reason <format>. Returns the verdict. */

@@ -19,7 +19,7 @@ struct lb_login_rest *lb_login_rest_new(const struct lb_answer *a)
 	const char *password = lb_health_check_password(a->config);
 	struct lb_login_rest *r;
 
-	if (!lb_check_ops_of(a->config)->needs_whole_login || a->login.stage > LB_LOGIN_LOGIN)
+	if (!lb_check_ops_of(a->config)->needs_whole_login && a->login.stage <= LB_LOGIN_LOGIN)
 		return NULL;
 	r = calloc(1, sizeof(*r));
 	if (!r)

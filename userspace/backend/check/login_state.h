@@ -20,11 +20,18 @@ enum lb_login_stage {
 
 enum lb_login_role { LB_LOGIN_ROLE_UNKNOWN, LB_LOGIN_PRIMARY, LB_LOGIN_REPLICA };
 
+/* What names a session to its server, so that another connection can cancel its query. */
+struct lb_login_session {
+	bool known;
+	uint8_t key[8]; /* as the server has sent it */
+};
+
 struct lb_mysql_state {
 	const struct lb_mysql_method *method; /* of the login; NULL: one that we do not know */
 	uint8_t nonce[LB_MYSQL_NONCE_BYTES];
 	bool awaits_key; /* the check has asked for the server's RSA key */
-	bool own_tls;    /* TLS has begun within the protocol, so the server knows of it */
+	bool is_mariadb;
+	bool own_tls; /* TLS has begun within the protocol, so the server knows of it */
 	enum { LB_MYSQL_HEAD, LB_MYSQL_COLUMNS, LB_MYSQL_ROWS } part; /* of a result */
 };
 
@@ -38,7 +45,7 @@ struct lb_pgsql_state {
 struct lb_login_state {
 	enum lb_login_stage stage;
 	enum lb_login_role role;
-	bool left;            /* the check has said goodbye */
+	struct lb_login_session session;
 	const char *obstacle; /* why the check has not sent its password; NULL: nothing kept it */
 	union {
 		struct lb_mysql_state mysql;

@@ -1,15 +1,20 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Logs in to MySQL or MariaDB (login.h). A check must never leave in the middle of a login: the
- * server counts hosts that do, and blocks them after max_connect_errors. A login that the server
- * has refused does not count. These are the messages; "->" comes from the server, "<-" from the
- * check:
+ * server counts hosts that do, and blocks them after max_connect_errors. These are the messages;
+ * "->" comes from the server, "<-" from the check:
  *
  *   greeting ->  [<- request for TLS]  <- user  [another method, or more of it ->  <- proof]...
- *   ok ->  [<- query  ok, or columns, end, rows, end ->]...  <- quit
+ *   ok ->  [<- query  (ok, or columns, end, rows, end ->)...]...  <- quit
+ *
+ * Logins that the server denies look like an attack too: to connection_control, which delays each
+ * one by a second more, to MaxScale and to fail2ban. Without an account, nothing beyond the TCP
+ * handshake is harmless. So that is all that a modest check makes.
  *
  * https://dev.mysql.com/doc/dev/mysql-server/latest/page_protocol_connection_phase.html
  */
+#include <endian.h>
+
 #include "backend/check/mysql_password.h"
 #include "base/cleanup.h"
 
@@ -28,6 +33,9 @@
 /* The end of a result's columns or rows has the same first byte as a long row, but fewer bytes. */
 #define MYSQL_END     0xfe
 #define MYSQL_END_MAX 8u
+
+/* SERVER_MORE_RESULTS_EXISTS, in the first byte of the status. */
+#define MYSQL_MORE_RESULTS 0x08
 
 /* CLIENT_SSL, in the second byte of the server's and of the client's flags. */
 #define MYSQL_FLAG_TLS 0x08
@@ -60,10 +68,10 @@ static void mysql_say_head(struct lb_answer *a, size_t bytes, uint8_t number)
 static void mysql_say_client(struct lb_answer *a, size_t more, uint8_t number)
 {
 	/*
-	 * Flags CLIENT_LONG_PASSWORD, PROTOCOL_41, SECURE_CONNECTION and PLUGIN_AUTH; packets of up
-	 * to 16 MiB; character set utf8.
+	 * Flags CLIENT_LONG_PASSWORD, PROTOCOL_41, SECURE_CONNECTION, MULTI_RESULTS (for CALL) and
+	 * PLUGIN_AUTH; packets of up to 16 MiB; character set utf8.
 	 */
-	uint8_t client[32] = {0x01, 0x82, 0x08, 0x00, 0x00, 0x00, 0x00, 0x01, 0x21};
+	uint8_t client[32] = {0x01, 0x82, 0x0a, 0x00, 0x00, 0x00, 0x00, 0x01, 0x21};
 
 	if (a->login.mysql.own_tls)
 		client[1] |= MYSQL_FLAG_TLS;
@@ -77,6 +85,17 @@ static void mysql_say_query(struct lb_answer *a, const char *query, size_t len)
 	mysql_say_head(a, 1 + len, 0);
 	lb_answer_say(a, "\x03", 1); /* COM_QUERY */
 	lb_answer_say(a, query, len);
+}
+
+/* An account needs no privilege to end its own queries. */
+static void mysql_say_cancel(struct lb_answer *a)
+{
+	char query[32];
+	uint32_t id;
+
+	memcpy(&id, a->manner.cancels.key, sizeof(id));
+	mysql_say_query(a, query,
+			(size_t)snprintf(query, sizeof(query), "KILL QUERY %u", le32toh(id)));
 }
 
 static void mysql_say_goodbye(struct lb_answer *a)
@@ -121,6 +140,9 @@ static void mysql_say_user(struct lb_answer *a)
 
 	memcpy(m->nonce, greeting.nonce, sizeof(greeting.nonce));
 	memcpy(m->nonce + sizeof(greeting.nonce), greeting.more_nonce, sizeof(greeting.more_nonce));
+	m->is_mariadb = strstr(a->message + MYSQL_HEAD, "MariaDB");
+	a->login.session.known = true;
+	memcpy(a->login.session.key, greeting.connection, sizeof(greeting.connection));
 	method = lb_mysql_password_begin(a, greeting.method, &proof);
 	mysql_say_client(a, user + 1 + proof.len + strlen(method) + 1, m->own_tls ? 2 : 1);
 	lb_login_say_name(a, mysql_user(a));
@@ -163,6 +185,17 @@ static void mysql_on_request(struct lb_answer *a, const char *body, size_t len, 
 
 /* --- errors and results ----------------------------------------------------------------------- */
 
+/* The check passes although it was not let in, because of <what>. */
+static enum lb_verdict mysql_stay_outside(struct lb_answer *a, const char *what)
+{
+	a->denied = true;
+	lb_answer_warn(a,
+		       "%.127s. Checks now only connect, and seldom log in. They need an account: "
+		       "CREATE USER '%s'@'%%';",
+		       what, a->config->user);
+	return LB_VERDICT_GOOD;
+}
+
 /*
  * An error message has 0xff, the error number in 2 bytes, and a text up to its end. After the
  * check's first message, '#' and a state of 5 letters precede the text.
@@ -171,6 +204,8 @@ static enum lb_verdict mysql_judge_error(struct lb_answer *a, const char *body, 
 {
 	struct lb_mysql_error error = {.state = "", .logged_in = a->login.stage > LB_LOGIN_LOGIN};
 	bool greeted = a->login.stage != LB_LOGIN_START;
+	enum lb_verdict verdict;
+	char what[128];
 
 	if (len < 3)
 		return lb_answer_strange(a, STRANGE);
@@ -180,8 +215,12 @@ static enum lb_verdict mysql_judge_error(struct lb_answer *a, const char *body, 
 		error.state = error.text + 1;
 		error.text += 6;
 	}
-	return lb_login_refused(a, greeted ? lb_refusal_of_mysql(&error) : LB_REFUSAL_SERVER,
-				"error %u: %s", error.number, error.text);
+	verdict = lb_login_refused(a, greeted ? lb_refusal_of_mysql(&error) : LB_REFUSAL_SERVER,
+				   "error %u: %s", error.number, error.text);
+	if (verdict != LB_VERDICT_GOOD || error.logged_in)
+		return verdict;
+	snprintf(what, sizeof(what), "its login gets error %u: %s", error.number, error.text);
+	return mysql_stay_outside(a, what);
 }
 
 /* Reads the row of the query for the role. Each value follows its length. */
@@ -200,6 +239,37 @@ static void mysql_read_role(struct lb_answer *a, const char *row, size_t len)
 	}
 }
 
+/* Returns the size of a number that begins with the byte <first>. */
+static size_t mysql_number_bytes(uint8_t first)
+{
+	return first == 0xfc ? 3 : first == 0xfd ? 4 : first == 0xfe ? 9 : 1;
+}
+
+/*
+ * Whether another result follows, as for CALL. The status comes after two numbers in an "ok", and
+ * after two bytes in an "end".
+ */
+static bool mysql_announces_more(const uint8_t *body, size_t len)
+{
+	size_t at = 1;
+
+	for (int i = 0; i < 2 && at < len; i++)
+		at += *body == MYSQL_OK ? mysql_number_bytes(body[at]) : 1;
+	return at < len && body[at] & MYSQL_MORE_RESULTS;
+}
+
+/* The login, or a result, is complete. */
+static enum lb_verdict mysql_go_on(struct lb_answer *a)
+{
+	if (!a->manner.cancels.known)
+		return lb_login_go_on(a, &mysql_protocol);
+	if (a->login.stage == LB_LOGIN_QUERY)
+		return LB_VERDICT_GOOD;
+	a->login.stage = LB_LOGIN_QUERY;
+	mysql_say_cancel(a);
+	return LB_VERDICT_MORE;
+}
+
 /* Judges a message of the answer to a query. */
 static enum lb_verdict mysql_judge_result(struct lb_answer *a, const char *body, size_t len)
 {
@@ -213,10 +283,14 @@ static enum lb_verdict mysql_judge_result(struct lb_answer *a, const char *body,
 		m->part = LB_MYSQL_COLUMNS;
 	else if (m->part == LB_MYSQL_COLUMNS && end)
 		m->part = LB_MYSQL_ROWS;
-	else if (m->part == LB_MYSQL_HEAD || end)
-		return lb_login_go_on(a, &mysql_protocol);
-	else if (m->part == LB_MYSQL_ROWS && a->login.stage == LB_LOGIN_ROLE)
+	else if (m->part == LB_MYSQL_ROWS && !end && a->login.stage == LB_LOGIN_ROLE)
 		mysql_read_role(a, body, len);
+	else if (m->part != LB_MYSQL_HEAD && !end)
+		return LB_VERDICT_MORE;
+	else if (mysql_announces_more((const uint8_t *)body, len))
+		m->part = LB_MYSQL_HEAD;
+	else
+		return mysql_go_on(a);
 	return LB_VERDICT_MORE;
 }
 
@@ -236,7 +310,7 @@ static enum lb_verdict mysql_judge(struct lb_answer *a, const char *body, size_t
 	else if (a->login.stage == LB_LOGIN_START || !number)
 		return lb_answer_strange(a, STRANGE);
 	else if (kind == MYSQL_OK)
-		return lb_login_go_on(a, &mysql_protocol);
+		return mysql_go_on(a);
 	else
 		mysql_on_request(a, body, len, number);
 	return LB_VERDICT_MORE;
@@ -270,13 +344,26 @@ static enum lb_verdict mysql_feed(struct lb_answer *a, const char *bytes, size_t
 	return lb_login_feed(a, &mysql_protocol, bytes, n);
 }
 
-static void mysql_on_goodbye(struct lb_answer *a)
+/*
+ * MySQL's connection_control remembers the denied logins of earlier daemons, and may delay this one
+ * beyond the time limit. A denial would pass, so the greeting has to be enough.
+ */
+static enum lb_verdict mysql_end(struct lb_answer *a, bool closed)
 {
-	lb_login_goodbye(a, &mysql_protocol);
+	if (closed || a->login.stage != LB_LOGIN_LOGIN || a->login.mysql.is_mariadb ||
+	    a->manner.proven || *a->tls_fault || lb_login_password(a) || a->config->role)
+		return LB_VERDICT_MORE;
+	return mysql_stay_outside(a, "its login gets no answer in time, as after denied ones");
+}
+
+static bool mysql_needs_no_answer(const struct lb_answer *a)
+{
+	return a->manner.modest;
 }
 
 const struct lb_check_ops lb_check_mysql = {
+	.needs_no_answer = mysql_needs_no_answer,
 	.feed = mysql_feed,
-	.goodbye = mysql_on_goodbye,
+	.end = mysql_end,
 	.needs_whole_login = true,
 };

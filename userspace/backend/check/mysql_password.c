@@ -120,6 +120,7 @@ static const struct lb_mysql_method methods[] = {
 	{"mysql_clear_password", password_clear, 1},
 	{"dialog", password_clear, 1}, /* MariaDB's PAM */
 	{"client_ed25519", NULL, 64},  /* MariaDB counts a signature of another size as an error */
+	{"parsec", NULL, 1}, /* it counts every wrong signature, but not an unexpected first byte */
 };
 
 /* Answers as a user without a password. <obstacle> says why, if the check has one. */

@@ -6,6 +6,9 @@
  *   [<- request for TLS  yes ->]  <- user  [request for a password ->  <- proof]...
  *   authenticated, settings, ready ->  [<- query  result, ready ->]...  <- terminate
  *
+ * To cancel a query, another connection sends the session's key in place of a user, and the server
+ * closes it.
+ *
  * A check that cannot answer a request for a password leaves without a word. The server does not
  * log that, whereas it would log a Terminate.
  *
@@ -49,7 +52,12 @@ static void pgsql_say_startup(struct lb_answer *a)
 	lb_login_say_name(a, pgsql_database(a->config));
 	lb_answer_say(a, "", 1); /* ends the message */
 	a->reply[3] = (char)a->reply_len;
-	a->login.stage = LB_LOGIN_LOGIN;
+}
+
+static void pgsql_say_cancel(struct lb_answer *a)
+{
+	lb_answer_say(a, "\0\0\0\x10\x04\xd2\x16\x2e", 8); /* CancelRequest */
+	lb_answer_say(a, a->manner.cancels.key, sizeof(a->manner.cancels.key));
 }
 
 /* Appends the header of a message whose body has <len> bytes. */
@@ -153,6 +161,10 @@ static enum lb_verdict pgsql_judge(struct lb_answer *a, const char *body, size_t
 		return a->login.stage > LB_LOGIN_LOGIN ? LB_VERDICT_MORE
 						       : lb_answer_strange(a, STRANGE);
 	case 'K': /* key for cancel requests */
+		a->login.session.known = len == sizeof(a->login.session.key);
+		if (a->login.session.known)
+			memcpy(a->login.session.key, body, len);
+		return LB_VERDICT_MORE;
 	case 'N': /* notice */
 	case 'S': /* a setting */
 	case 'v': /* protocol versions that the server supports */
@@ -192,18 +204,17 @@ static enum lb_verdict pgsql_feed(struct lb_answer *a, const char *bytes, size_t
 	}
 	if (!n && a->wants_tls)
 		lb_answer_say(a, "\0\0\0\x08\x04\xd2\x16\x2f", 8); /* SSLRequest */
-	else if (a->login.stage == LB_LOGIN_START && !a->wants_tls)
-		pgsql_say_startup(a);
+	if (a->login.stage == LB_LOGIN_START && !a->wants_tls) {
+		a->login.stage = LB_LOGIN_LOGIN;
+		if (a->manner.cancels.known)
+			pgsql_say_cancel(a);
+		else
+			pgsql_say_startup(a);
+	}
 	return lb_login_feed(a, &pgsql_protocol, bytes, n);
-}
-
-static void pgsql_on_goodbye(struct lb_answer *a)
-{
-	lb_login_goodbye(a, &pgsql_protocol);
 }
 
 const struct lb_check_ops lb_check_pgsql = {
 	.feed = pgsql_feed,
-	.goodbye = pgsql_on_goodbye,
 	.alpn = "postgresql", /* the server accepts TLS from the first byte on only with it */
 };

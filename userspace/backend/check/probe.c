@@ -83,7 +83,7 @@ static void probe_hang_up(struct lb_probe *p)
 	bool given_up = c.fd >= 0 && (p->silent || shaking) && !p->answered && !p->broken;
 
 	lb_timer_stop(p->loop, &p->timer);
-	if (p->by_datagram && c.fd >= 0) {
+	if ((p->by_datagram || p->unseen) && c.fd >= 0) {
 		lb_watch_remove(p->loop, &p->watch);
 		close(c.fd);
 		return;
@@ -93,6 +93,7 @@ static void probe_hang_up(struct lb_probe *p)
 		probe_reply(p);
 	}
 	lb_answer_fini(&p->answer);
+	c.unheard = given_up && !p->heard && !p->shaken;
 	if (given_up)
 		c.login = lb_login_rest_new(&p->answer);
 	if (c.fd < 0)
@@ -114,7 +115,9 @@ void lb_probe_stop(struct lb_probe *p)
 
 static void probe_end(struct lb_probe *p, const char *cause)
 {
-	enum lb_probe_result failure = p->answer.pauses ? LB_PROBE_PAUSED : LB_PROBE_BAD;
+	enum lb_probe_result failure = p->answer.pauses     ? LB_PROBE_PAUSED
+				       : p->answer.impaired ? LB_PROBE_IMPAIRED
+							    : LB_PROBE_BAD;
 
 	probe_hang_up(p);
 	p->done(p, cause ? failure : LB_PROBE_GOOD, cause);
@@ -262,6 +265,7 @@ static void probe_listen_to(struct lb_probe *p)
 		n = probe_get(p, buf, sizeof(buf));
 		if (n < 0)
 			return;
+		p->heard = true;
 		if (n == 0)
 			probe_take_verdict(p, lb_answer_end(&p->answer));
 		else
@@ -356,7 +360,10 @@ static void probe_on_connected(struct lb_probe *p)
 		return;
 	}
 	p->connected = true;
-	probe_write_header(p);
+	if (p->unseen)
+		probe_end(p, NULL);
+	else
+		probe_write_header(p);
 }
 
 static void probe_on_event(struct lb_watch *w, uint32_t events)
@@ -451,17 +458,27 @@ static void probe_on_datagram(struct lb_watch *w, uint32_t events)
 		probe_end_explained(p, p->answer.cause);
 }
 
+/* Returns 0 or a positive errno. */
+static int probe_send_datagram(const struct lb_probe *p, const char *words, size_t len)
+{
+	struct iovec parts[] = {{(void *)PROXY_LOCAL, p->proxy ? sizeof(PROXY_LOCAL) - 1 : 0},
+				{(void *)p->request, p->request_len},
+				{(void *)words, len}};
+	const struct msghdr msg = {.msg_iov = parts, .msg_iovlen = LB_ARRAY_SIZE(parts)};
+
+	return sendmsg(p->watch.fd, &msg, 0) < 0 ? errno : 0;
+}
+
 /* Sends the question, at first and again at half time: one lost datagram fails no check. */
 static void probe_on_ask(struct lb_timer *t)
 {
 	struct lb_probe *p = lb_container_of(t, struct lb_probe, timer);
-	struct iovec parts[] = {{(void *)PROXY_LOCAL, p->proxy ? sizeof(PROXY_LOCAL) - 1 : 0},
-				{(void *)p->request, p->request_len},
-				{p->answer.reply, p->answer.reply_len}};
-	const struct msghdr msg = {.msg_iov = parts, .msg_iovlen = LB_ARRAY_SIZE(parts)};
+	int err = probe_send_datagram(p, p->answer.reply, p->answer.reply_len);
 
-	if (sendmsg(p->watch.fd, &msg, 0) < 0) {
-		probe_end_with_udp_error(p, errno);
+	if (!err && p->silent && p->answer.aside_len)
+		err = probe_send_datagram(p, p->answer.aside, p->answer.aside_len);
+	if (err) {
+		probe_end_with_udp_error(p, err);
 		return;
 	}
 	t->fn = p->silent ? probe_on_timeout : probe_on_ask;
@@ -477,10 +494,16 @@ void lb_probe_init(struct lb_probe *p)
 	lb_timer_init(&p->timer, probe_on_timeout);
 }
 
+static lb_source_prepare probe_preparation(const struct lb_probe *p)
+{
+	return p->unseen ? lb_source_prepare_unseen : NULL;
+}
+
 static int probe_connect(const struct lb_probe *p, struct lb_source *from)
 {
-	return p->by_datagram ? lb_source_connect_udp(from, &p->addr)
-			      : lb_source_connect_port(from, 0, &p->addr, NULL, NULL);
+	return p->by_datagram
+		       ? lb_source_connect_udp(from, &p->addr)
+		       : lb_source_connect_port(from, 0, &p->addr, probe_preparation(p), NULL);
 }
 
 /*
@@ -506,9 +529,9 @@ static int probe_open_socket(struct lb_probe *p)
 		fd = probe_connect(p, from);
 	}
 	p->source = from->own;
-	if (p->by_datagram)
+	if (p->by_datagram || fd != -EADDRNOTAVAIL || !sources)
 		return fd;
-	return fd == -EADDRNOTAVAIL && sources ? lb_source_connect(from, &p->addr, NULL, NULL) : fd;
+	return lb_source_connect(from, &p->addr, probe_preparation(p), NULL);
 }
 
 static int probe_open_connection(struct lb_probe *p)
@@ -555,14 +578,40 @@ static void probe_on_backlog(struct lb_timer *t)
 	probe_begin_connect(lb_container_of(t, struct lb_probe, timer));
 }
 
-void lb_probe_start(struct lb_probe *p)
+/* Whether a handshake is all that the probe needs. A modest one does without header and TLS. */
+static bool probe_only_connects(const struct lb_probe *p)
+{
+	const struct lb_check_ops *ops = lb_check_ops_of(p->config);
+
+	if (!ops->needs_no_answer || !ops->needs_no_answer(&p->answer))
+		return false;
+	return p->answer.manner.modest || (!p->request_len && !p->proxy && !p->tls);
+}
+
+static void probe_start_in(struct lb_probe *p, struct lb_check_manner manner)
 {
 	p->sent = p->header_len = 0;
-	p->connected = p->shaken = p->silent = p->answered = p->broken = false;
+	p->connected = p->heard = p->shaken = p->silent = p->answered = p->broken = false;
 	p->by_datagram = p->config->by_datagram;
 	p->connecting = p->config->connect_timeout_ms && !p->by_datagram;
-	lb_answer_init(&p->answer, p->config);
+	lb_answer_init_in(&p->answer, p->config, manner);
 	p->answer.wants_tls = p->tls && p->tls_within;
+	p->unseen = probe_only_connects(p);
 	p->start_ms = lb_loop_now_ms(p->loop);
 	probe_begin_connect(p);
+}
+
+void lb_probe_start(struct lb_probe *p)
+{
+	probe_start_in(p, p->manner);
+}
+
+bool lb_probe_cancel_query(struct lb_probe *p)
+{
+	const struct lb_answer *a = &p->answer;
+
+	if (!a->late || a->login.stage <= LB_LOGIN_LOGIN || !a->login.session.known)
+		return false;
+	probe_start_in(p, (struct lb_check_manner){.cancels = a->login.session});
+	return true;
 }

@@ -6,7 +6,8 @@
  * otherwise.
  *
  * When it has its result or is stopped, it says the goodbye of its protocol, and leaves the end of
- * the connection to hang_up.h.
+ * the connection to hang_up.h. A probe that has nothing to send and needs no answer stays unseen
+ * (lb_source_prepare_unseen()). Servers log a client that leaves without a word, and some block it.
  *
  * The loop's thread only.
  */
@@ -25,6 +26,8 @@ enum lb_probe_result {
 	LB_PROBE_GOOD,
 	LB_PROBE_BAD,
 	LB_PROBE_PAUSED, /* the backend has answered with a `pause_status` */
+	/* alive, but it may fail some clients; it should get them only if no other backend passes */
+	LB_PROBE_IMPAIRED,
 	/* not checked: this host has no free descriptor, memory, port or address */
 	LB_PROBE_SKIPPED,
 };
@@ -56,6 +59,8 @@ struct lb_probe {
 	 * words what went wrong; NULL: nothing. It is valid until the callback returns.
 	 */
 	void (*done)(struct lb_probe *p, enum lb_probe_result result, const char *cause);
+	/* The owner may change this before each start. */
+	struct lb_check_manner manner;
 	/* Each start sets these two members, and the owner may read them. */
 	struct lb_addr source; /* the configured address that it leaves from; no family: none */
 	bool lacks_source;     /* this host has no configured address, so it leaves from another */
@@ -68,7 +73,9 @@ struct lb_probe {
 	size_t header_len;
 	size_t sent;      /* bytes of header and request together */
 	bool by_datagram; /* the socket is one of UDP */
+	bool unseen;      /* it only makes a handshake */
 	bool connected;
+	bool heard;      /* the backend has sent something */
 	bool connecting; /* the timer runs for `connect_timeout_ms` */
 	bool shaken;     /* the TLS handshake is complete */
 	bool silent;   /* the request is sent; only replies to the backend's messages may follow */
@@ -82,6 +89,11 @@ struct lb_probe {
 void lb_probe_init(struct lb_probe *p);
 /* Starts a probe that does not run. Never calls <done> before it returns. */
 void lb_probe_start(struct lb_probe *p);
+/*
+ * If the probe's time has run out in a query, starts it again to cancel that query, and returns
+ * true. The result then means nothing. Only <done> may call this.
+ */
+bool lb_probe_cancel_query(struct lb_probe *p);
 /* Aborts the probe without calling <done>. Does nothing if it does not run. */
 void lb_probe_stop(struct lb_probe *p);
 

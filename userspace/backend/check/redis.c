@@ -3,8 +3,12 @@
  * Redis and its kin, in RESP2: AUTH if there is a password, PING, INFO if a role is asked for, and
  * QUIT. Where INFO is forbidden, renamed or tells no role, as on a Sentinel, ROLE is asked.
  *
+ * INFO does not tell every reason for which a primary refuses writes. So a primary also gets a SET
+ * that changes nothing, because it is only for a key that exists. A modest check leaves it out.
+ *
  * A server that refuses our user or a command is alive. It passes, unless its role is needed. Any
  * other error is one that clients get, too: LOADING, MASTERDOWN, BUSY, DENIED, too many clients.
+ * NOAUTH comes before these and hides them, so a server that refuses our password is impaired.
  *
  * Replies are read by lines. a->stage is the command that is being answered. a->number counts down
  * the bytes of the reply to INFO, or counts the lines of the reply to ROLE.
@@ -19,8 +23,9 @@
 /* The lines of the reply to ROLE: *5 $5 slave $9 HOST :PORT $9 connected :OFFSET */
 #define ROLE_LINE 3u
 #define LINK_LINE 8u
+#define SET_KEY   "layer4_lb:check"
 
-enum { REDIS_AUTH, REDIS_PING, REDIS_INFO, REDIS_ROLE, REDIS_QUIT };
+enum { REDIS_AUTH, REDIS_PING, REDIS_INFO, REDIS_ROLE, REDIS_SET, REDIS_QUIT };
 
 /* What the replies have shown, in a->found[0]. */
 enum {
@@ -37,15 +42,18 @@ static bool redis_begins(const char *line, const char *with)
 	return !strncmp(line, with, strlen(with));
 }
 
-/* Sends the command <stage>, which has up to three words. */
-static enum lb_verdict redis_ask(struct lb_answer *a, uint32_t stage, const char *first,
-				 const char *second)
+/* Sends the command <stage> with up to three arguments. */
+#define REDIS_ASK(a, stage, ...) redis_ask(a, stage, (const char *[5]){NULL, __VA_ARGS__})
+
+static enum lb_verdict redis_ask(struct lb_answer *a, uint32_t stage, const char *words[5])
 {
-	static const char *const commands[] = {"AUTH", "PING", "INFO", "ROLE", "QUIT"};
-	const char *const words[] = {commands[stage], first, second};
-	unsigned int count = second ? 3 : first ? 2 : 1;
+	static const char *const commands[] = {"AUTH", "PING", "INFO", "ROLE", "SET", "QUIT"};
+	unsigned int count = 1;
 	char head[32];
 
+	words[0] = commands[stage];
+	while (words[count])
+		count++;
 	lb_answer_say(a, head, (size_t)snprintf(head, sizeof(head), "*%u\r\n", count));
 	for (unsigned int i = 0; i < count; i++) {
 		size_t len = strlen(words[i]);
@@ -66,17 +74,17 @@ static void redis_begin(struct lb_answer *a)
 	const char *password = lb_health_check_password(a->config);
 
 	if (!password)
-		redis_ask(a, REDIS_PING, NULL, NULL);
+		REDIS_ASK(a, REDIS_PING, NULL);
 	else if (a->config->user)
-		redis_ask(a, REDIS_AUTH, a->config->user, password);
+		REDIS_ASK(a, REDIS_AUTH, a->config->user, password);
 	else
-		redis_ask(a, REDIS_AUTH, password, NULL);
+		REDIS_ASK(a, REDIS_AUTH, password);
 }
 
 static void redis_on_goodbye(struct lb_answer *a)
 {
 	if (a->stage != REDIS_QUIT)
-		redis_ask(a, REDIS_QUIT, NULL, NULL);
+		REDIS_ASK(a, REDIS_QUIT, NULL);
 }
 
 /* --- replies ---------------------------------------------------------------------------------- */
@@ -103,9 +111,10 @@ static enum lb_verdict redis_judge_role(struct lb_answer *a)
 	if (a->config->role == LB_CHECK_ROLE_PRIMARY) {
 		if (seen & SEEN_REPLICA)
 			return lb_answer_bad(a, "role is replica");
-		return seen & SEEN_ABANDONED
-			       ? lb_answer_bad(a, "the primary has no replica and refuses writes")
-			       : LB_VERDICT_GOOD;
+		if (seen & SEEN_ABANDONED)
+			return lb_answer_bad(a, "the primary has no replica and refuses writes");
+		return a->manner.modest ? LB_VERDICT_GOOD
+					: REDIS_ASK(a, REDIS_SET, SET_KEY, "0", "XX");
 	}
 	if (!(seen & SEEN_REPLICA))
 		return lb_answer_bad(a, "role is primary");
@@ -128,25 +137,31 @@ static enum lb_verdict redis_on_auth(struct lb_answer *a, const char *line)
 		a->found[0] |= SEEN_NO_LOGIN;
 	else if (strcmp(line, "+OK") != 0)
 		return redis_fail(a, line);
-	return redis_ask(a, REDIS_PING, NULL, NULL);
+	return REDIS_ASK(a, REDIS_PING, NULL);
 }
 
 static enum lb_verdict redis_on_ping(struct lb_answer *a, const char *line)
 {
-	bool pong = !strcmp(line, "+PONG");
+	bool pong = !strcmp(line, "+PONG"), locked = redis_begins(line, "-NOAUTH");
+	bool refused = a->found[0] & SEEN_NO_LOGIN;
+	const char *why = refused ? "user or password is refused" : "the server wants a password";
 
 	/* A proxy for Redis says "-ERR" also when it has no server. */
 	if (!pong && (!redis_is_refusal(line) ||
 		      (redis_begins(line, "-ERR") && !redis_begins(line, "-ERR unknown command"))))
 		return redis_fail(a, line);
+	if (locked && a->config->role != LB_CHECK_ROLE_ANY)
+		return lb_answer_bad(a, "the role cannot be seen: %s", why);
+	if (locked && refused)
+		return lb_answer_impaired(a, why);
+	if (locked)
+		lb_answer_warn(a, "%s, and does not tell without one whether it is ready", why);
+	else if (refused)
+		lb_answer_warn(a, "%s", why);
 	if (a->config->role == LB_CHECK_ROLE_ANY)
 		return LB_VERDICT_GOOD;
-	if (redis_begins(line, "-NOAUTH"))
-		return lb_answer_bad(a, "the role cannot be seen: %s",
-				     a->found[0] & SEEN_NO_LOGIN ? "user or password is refused"
-								 : "the server wants a password");
 	/* Without PING, only another section of INFO tells whether the server is loading. */
-	return redis_ask(a, REDIS_INFO, pong ? "replication" : NULL, NULL);
+	return REDIS_ASK(a, REDIS_INFO, pong ? "replication" : NULL);
 }
 
 static enum lb_verdict redis_on_info_head(struct lb_answer *a, const char *line)
@@ -155,7 +170,7 @@ static enum lb_verdict redis_on_info_head(struct lb_answer *a, const char *line)
 	char *end;
 
 	if (redis_is_refusal(line))
-		return redis_ask(a, REDIS_ROLE, NULL, NULL);
+		return REDIS_ASK(a, REDIS_ROLE, NULL);
 	if (line[0] != '$')
 		return redis_fail(a, line);
 	size = strtoul(line + 1, &end, 10);
@@ -184,7 +199,7 @@ static enum lb_verdict redis_on_info(struct lb_answer *a, const char *line, uint
 	if (a->number)
 		return LB_VERDICT_MORE;
 	return a->found[0] & (SEEN_PRIMARY | SEEN_REPLICA) ? redis_judge_role(a)
-							   : redis_ask(a, REDIS_ROLE, NULL, NULL);
+							   : REDIS_ASK(a, REDIS_ROLE, NULL);
 }
 
 static enum lb_verdict redis_on_role(struct lb_answer *a, const char *line)
@@ -209,6 +224,28 @@ static enum lb_verdict redis_on_role(struct lb_answer *a, const char *line)
 	return redis_judge_role(a);
 }
 
+/* Whether <line> says that the key belongs to another node of a Redis Cluster, or to none. */
+static bool redis_is_elsewhere(const char *line)
+{
+	return redis_begins(line, "-MOVED") || redis_begins(line, "-ASK") ||
+	       redis_begins(line, "-CLUSTERDOWN Hash slot");
+}
+
+static enum lb_verdict redis_on_set(struct lb_answer *a, const char *line)
+{
+	/* The rest of the reply to ROLE comes first. It has no such lines. */
+	if (line[0] != '-' && line[0] != '+' && strcmp(line, "$-1") != 0)
+		return LB_VERDICT_MORE;
+	a->denied = redis_is_refusal(line) || redis_is_elsewhere(line);
+	if (redis_begins(line, "-NOPERM"))
+		lb_answer_warn(a, "it cannot try a write: its user needs +set ~" SET_KEY);
+	if (line[0] != '-' || a->denied)
+		return LB_VERDICT_GOOD;
+	/* Only clients can free memory, so those that are there must keep their connections. */
+	a->pauses = redis_begins(line, "-OOM");
+	return lb_answer_strange(a, "the primary refuses writes");
+}
+
 static enum lb_verdict redis_on_line(struct lb_answer *a)
 {
 	uint32_t bytes = a->at;
@@ -225,6 +262,8 @@ static enum lb_verdict redis_on_line(struct lb_answer *a)
 		return redis_on_ping(a, a->message);
 	case REDIS_INFO:
 		return redis_on_info(a, a->message, bytes);
+	case REDIS_SET:
+		return redis_on_set(a, a->message);
 	default:
 		return redis_on_role(a, a->message);
 	}

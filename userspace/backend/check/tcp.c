@@ -93,6 +93,11 @@ static void tcp_begin(struct lb_answer *a)
 	tcp_begin_turn(a, 0);
 }
 
+static bool tcp_needs_no_answer(const struct lb_answer *a)
+{
+	return a->stage == tcp_count(a->config);
+}
+
 /* A last step that only sends is the goodbye. */
 static void tcp_on_goodbye(struct lb_answer *a)
 {
@@ -215,6 +220,7 @@ static enum lb_verdict tcp_end(struct lb_answer *a, bool closed)
 const struct lb_check_ops lb_check_tcp = {
 	.request = tcp_request,
 	.begin = tcp_begin,
+	.needs_no_answer = tcp_needs_no_answer,
 	.feed = tcp_feed,
 	.end = tcp_end,
 	.goodbye = tcp_on_goodbye,

@@ -10,7 +10,7 @@
 #include <string.h>
 
 #include "backend/check/hang_up.h"
-#include "backend/check/health_check.h"
+#include "backend/check/slots.h"
 #include "backend/failover/backend_set.h"
 #include "backend/failover/bypass.h"
 #include "backend/failover/drain.h"
@@ -18,6 +18,7 @@
 #include "backend/failover/health.h"
 #include "backend/failover/standby.h"
 #include "base/cleanup.h"
+#include "base/fd_budget.h"
 #include "base/log.h"
 #include "base/signals.h"
 #include "loop/thread.h"
@@ -175,6 +176,7 @@ int lb_backends_resolve(struct lb_backends *b, struct lb_rule *rules, size_t cou
 uint64_t lb_backends_descriptors(const struct lb_backends *b, const struct lb_rule *rules,
 				 size_t count)
 {
+	uint64_t most = lb_check_slots_most(lb_fds_raise_limit());
 	uint64_t checks = 0, names = 0, servers = 2;
 
 	for (size_t i = 0; i < count; i++) {
@@ -186,13 +188,12 @@ uint64_t lb_backends_descriptors(const struct lb_backends *b, const struct lb_ru
 		if (own && config->resolve.server_count > servers)
 			servers = config->resolve.server_count;
 		if (set && config->health_check.enabled)
-			checks += own ? LB_PROBES_MAX : config->backends_count;
+			checks += own ? most : config->backends_count;
 	}
 	if (names > LB_NAME_LOOKUPS_MAX)
 		names = LB_NAME_LOOKUPS_MAX;
 	/* A look-up may ask two servers or more, and has a socket for each. */
-	return (checks < LB_PROBES_MAX ? checks : LB_PROBES_MAX) + lb_hang_ups_most(checks) +
-	       servers * names;
+	return (checks < most ? checks : most) + lb_hang_ups_most(checks) + servers * names;
 }
 
 /* --- the thread ------------------------------------------------------------------------------- */

@@ -210,6 +210,23 @@ static void health_on_warned(void *watcher, const struct lb_backend *b, const ch
 		lb_backend_describe(b, buf), warning);
 }
 
+static bool health_has_better(void *watcher)
+{
+	struct lb_pool *pool = ((const struct watched *)watcher)->rule->pool;
+	bool found = false;
+
+	pthread_mutex_lock(&pool->lock);
+	for (uint32_t i = 0; i < pool->count && !found; i++) {
+		const struct lb_backend *b = pool->backends[i];
+		const struct watched *other = b->watch;
+
+		found = lb_backend_is_eligible(b) && b->weight && other && other->check &&
+			lb_health_check_is_sound(other->check);
+	}
+	pthread_mutex_unlock(&pool->lock);
+	return found;
+}
+
 static void health_look_again(void *arg)
 {
 	struct lb_health_service *h = arg;
@@ -513,7 +530,8 @@ static int health_set_checks(struct watched *w, bool changed)
 	int err;
 
 	w->checked_elsewhere = health_target_of(w).address.sa.sa_family != AF_UNSPEC;
-	err = is_new ? lb_health_checks_add(w->health->checks, config, tls, w->backend, w,
+	err = is_new ? lb_health_checks_add(w->health->checks, config,
+					    lb_rule_whole(w->rule)->index, tls, w->backend, w,
 					    &w->check)
 		     : lb_health_checks_renew(w->check, config, tls, changed);
 	if (!w->check)
@@ -747,6 +765,7 @@ int lb_health_new(struct lb_health_service **ret, const struct lb_health_opts *o
 		.changed = health_on_change,
 		.answered = health_on_answered,
 		.warned = health_on_warned,
+		.has_better = health_has_better,
 		.vouched = health_on_vouched,
 	};
 	int err;

@@ -6,6 +6,7 @@
 #include "backend/source/source.h"
 
 #include <errno.h>
+#include <netinet/tcp.h>
 #include <stdlib.h>
 #include <sys/socket.h>
 
@@ -254,6 +255,17 @@ static bool source_has_gone(struct lb_source *s, int err)
 		return false;
 	__atomic_store_n(&s->absent, true, __ATOMIC_RELAXED);
 	return true;
+}
+
+int lb_source_prepare_unseen(int fd, void *arg)
+{
+	const struct linger reset = {.l_onoff = 1, .l_linger = 0};
+	const int off = 0;
+
+	if (setsockopt(fd, IPPROTO_TCP, TCP_QUICKACK, &off, sizeof(off)) ||
+	    setsockopt(fd, SOL_SOCKET, SO_LINGER, &reset, sizeof(reset)))
+		return -errno;
+	return 0;
 }
 
 int lb_source_connect_port(struct lb_source *s, uint16_t port, const struct lb_addr *to,

@@ -106,6 +106,11 @@ bool lb_sources_explain_failures(struct lb_sources *s, uint64_t within_ms);
 
 /* Sets up a socket before it is bound. Returns 0 or -errno. */
 typedef int (*lb_source_prepare)(int fd, void *arg);
+/*
+ * Prepares a handshake that the server's program never sees. The socket holds the last ACK back for
+ * 200 ms (tcp_rcv_synsent_state_process()), and close(2) sends a reset in its place.
+ */
+int lb_source_prepare_unseen(int fd, void *arg);
 
 /*
  * Starts a connection to <to> from <port> of the source; 0 lets the kernel pick the port. <prepare>

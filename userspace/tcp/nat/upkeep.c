@@ -93,17 +93,6 @@ struct lb_nat_upkeep {
 
 /* --- handshakes ------------------------------------------------------------------------------- */
 
-static int upkeep_prepare(int fd, void *arg)
-{
-	const struct linger reset = {.l_onoff = 1, .l_linger = 0};
-	const int off = 0;
-
-	if (setsockopt(fd, IPPROTO_TCP, TCP_QUICKACK, &off, sizeof(off)) ||
-	    setsockopt(fd, SOL_SOCKET, SO_LINGER, &reset, sizeof(reset)))
-		return -errno;
-	return 0;
-}
-
 static void upkeep_close(struct upkeep_handshake *h)
 {
 	int fd = h->watch.fd;
@@ -124,8 +113,8 @@ static int upkeep_connect(struct upkeep_handshake *h)
 
 	h->began_ns = lb_clock_ns();
 	while (fd == -ENXIO && s && h->source < MAX(s->count, 1))
-		fd = lb_source_connect(&s->all[h->source++], &h->backend->addr, upkeep_prepare,
-				       NULL);
+		fd = lb_source_connect(&s->all[h->source++], &h->backend->addr,
+				       lb_source_prepare_unseen, NULL);
 	if (fd < 0)
 		return fd == -ENXIO ? -ENOENT : fd;
 	h->u->budget_ns = MAX(h->u->budget_ns, h->began_ns) + HANDSHAKE_NS;

@@ -8,6 +8,8 @@
 
 #include <cmocka.h>
 
+#include "backend/check/login_rest.h"
+
 static char user[] = "check", database[] = "postgres", none[] = "", query[] = "SELECT 1";
 static const struct lb_health_check_config mysql = {
 	.protocol = LB_HEALTH_CHECK_MYSQL, .user = user, .query = none};
@@ -51,6 +53,9 @@ static const struct lb_health_check_config pgsql_replica = {
 #define MYSQL_EXPIRED   "\x0f\0\0\x01\xff\x1c\x07#HY000Expire"
 #define MYSQL_FILE      "\x02\0\0\x01\xfb/"
 #define MYSQL_LOCKED    "\x0f\0\0\x02\xff\x2e\x0c#HY000Locked"
+#define MYSQL_END_MORE  "\x05\0\0\x05\xfe\0\0\x0a\0"
+#define MYSQL_DONE_MORE "\x09\0\0\x01\0\xfc\0\x01\0\x0a\0\0\0"
+#define MYSQL_CALL      MYSQL_LOGIN MYSQL_COLUMNS MYSQL_ROW MYSQL_END_MORE MYSQL_DONE_MORE
 #define MYSQL_ROLE(row) MYSQL_LOGIN MYSQL_DONE MYSQL_COLUMNS row MYSQL_END
 #define PGSQL_ROLE(row) PGSQL_IN PGSQL_READY row PGSQL_READY
 #define UNTOLD          "the role cannot be seen in the server's answer"
@@ -129,6 +134,9 @@ static void the_server_takes_logins_or_says_why_not(void **state)
 		    NULL),
 		ROW(mysql_query, MYSQL_LOGIN MYSQL_COLUMNS MYSQL_UNREADY, LB_VERDICT_BAD,
 		    "error 1047: WSREP is late"),
+		ROW(mysql_query, MYSQL_CALL, LB_VERDICT_MORE, NULL),
+		ROW(mysql_query, MYSQL_CALL MYSQL_DONE, LB_VERDICT_GOOD, NULL),
+		ROW(mysql_query, MYSQL_CALL MYSQL_REFUSED, LB_VERDICT_BAD, "error 1142: Denied"),
 		ROW(mysql_query, MYSQL_LOGIN MYSQL_FILE, LB_VERDICT_BAD,
 		    "the answer is not MySQL's"),
 		ROW(pgsql_query, PGSQL_IN PGSQL_READY, LB_VERDICT_MORE, NULL),
@@ -205,7 +213,7 @@ static void mysql_is_never_left_in_the_middle(void **state)
 	lb_answer_init(&a, &mysql);
 	assert_said(&a, NULL, 0, "", 0);
 	SAID(&a, MYSQL_GREETING,
-	     "\x3d\0\0\x01\x01\x82\x08\0\0\0\0\x01\x21\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"
+	     "\x3d\0\0\x01\x01\x82\x0a\0\0\0\0\x01\x21\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"
 	     "\0"
 	     "check\0\0mysql_native_password\0");
 	SAID(&a, MYSQL_SWITCH, "\0\0\0\x03");
@@ -245,23 +253,67 @@ static void a_query_follows_the_login(void **state)
 
 static void a_session_ends_politely_whatever_happens(void **state)
 {
+	struct lb_login_rest *rest;
 	struct lb_answer a;
 
 	lb_answer_init(&a, &pgsql_query);
 	(void)lb_answer_feed(&a, PGSQL_IN PGSQL_READY, sizeof(PGSQL_IN PGSQL_READY) - 1);
 	SAID(&a, "D\0\1\0\0", "X\0\0\0\x04"); /* a row that is too long */
 
-	/* The time is up: within the login, and then within the query. */
-	lb_answer_init(&a, &mysql_do);
-	SAID(&a, "\x29", "");
-	lb_answer_goodbye(&a);
-	assert_int_equal(a.reply_len, 0);
+	/* The time is up within the query. The goodbye waits for its end. */
 	lb_answer_init(&a, &mysql_do);
 	(void)lb_answer_feed(&a, MYSQL_LOGIN, sizeof(MYSQL_LOGIN) - 1);
-	a.reply_len = 0;
-	lb_answer_goodbye(&a);
-	assert_int_equal(a.reply_len, 5);
-	assert_memory_equal(a.reply, "\x01\0\0\0\x01", 5);
+	rest = lb_login_rest_new(&a);
+	SAID(lb_login_rest_answer(rest), MYSQL_COLUMNS, "");
+	SAID(lb_login_rest_answer(rest), MYSQL_REFUSED, "\x01\0\0\0\x01");
+	lb_login_rest_free(&rest);
+}
+
+static void another_connection_cancels_the_query_of_a_session(void **state)
+{
+	struct lb_answer a;
+
+	lb_answer_init(&a, &mysql_primary);
+	(void)lb_answer_feed(&a, MYSQL_LOGIN, sizeof(MYSQL_LOGIN) - 1);
+	lb_answer_init_in(&a, &mysql_primary, (struct lb_check_manner){.cancels = a.login.session});
+	(void)lb_answer_feed(&a, MYSQL_GREETING, sizeof(MYSQL_GREETING) - 1);
+	SAID(&a, MYSQL_OK, "\x0d\0\0\0\x03KILL QUERY 7");
+	SAID(&a, MYSQL_DONE, "\x01\0\0\0\x01");
+
+	lb_answer_init(&a, &pgsql_query);
+	(void)lb_answer_feed(&a, NULL, 0);
+	SAID(&a, PGSQL_IN "K\0\0\0\14pid.key.", "");
+	lb_answer_init_in(&a, &pgsql_query, (struct lb_check_manner){.cancels = a.login.session});
+	assert_said(&a, NULL, 0, "\0\0\0\x10\x04\xd2\x16\x2epid.key.", 16);
+}
+
+static void only_a_stranger_passes_without_an_answer_to_its_login(void **state)
+{
+	static const char mariadb[] = "\x0b\0\0\0\n1-MariaDB\0";
+	const struct {
+		const struct lb_health_check_config *config;
+		bool proven, is_mariadb, passes;
+	} rows[] = {
+		{&mysql_do, .passes = true},
+		{&mysql_do, .proven = true},
+		{&mysql_do, .is_mariadb = true},
+		{&mysql_secret},
+		{&mysql_primary},
+	};
+	struct lb_answer a;
+
+	for (size_t i = 0; i < sizeof(rows) / sizeof(*rows); i++) {
+		lb_answer_init_in(&a, rows[i].config,
+				  (struct lb_check_manner){.proven = rows[i].proven});
+		if (rows[i].is_mariadb)
+			(void)lb_answer_feed(&a, mariadb, sizeof(mariadb) - 1);
+		else
+			(void)lb_answer_feed(&a, MYSQL_GREETING, sizeof(MYSQL_GREETING) - 1);
+		assert_int_equal(lb_answer_expire(&a) == LB_VERDICT_GOOD, rows[i].passes);
+		assert_int_equal(a.denied, rows[i].passes);
+	}
+	lb_answer_init(&a, &mysql_do);
+	assert_int_equal(lb_answer_expire(&a), LB_VERDICT_BAD);
 }
 
 static void mysql_gets_no_password_in_clear_text_without_tls(void **state)
@@ -349,6 +401,8 @@ int main(void)
 		cmocka_unit_test(postgresql_is_asked_first),
 		cmocka_unit_test(a_query_follows_the_login),
 		cmocka_unit_test(a_session_ends_politely_whatever_happens),
+		cmocka_unit_test(another_connection_cancels_the_query_of_a_session),
+		cmocka_unit_test(only_a_stranger_passes_without_an_answer_to_its_login),
 		cmocka_unit_test(mysql_gets_no_password_in_clear_text_without_tls),
 		cmocka_unit_test(mysql_with_a_bad_key_still_gets_an_answer),
 		cmocka_unit_test(postgresql_must_send_nothing_before_tls),

@@ -6,6 +6,8 @@
 #define REPLICA ANY ", role: replica"
 #define PING    "*1\r\n$4\r\nPING\r\n"
 #define INFO    "*2\r\n$4\r\nINFO\r\n$11\r\nreplication\r\n"
+#define SET     "*4\r\n$3\r\nSET\r\n$15\r\nlayer4_lb:check\r\n$1\r\n0\r\n$2\r\nXX\r\n"
+#define NIL     "$-1\r\n"
 #define QUIT    "*1\r\n$4\r\nQUIT\r\n"
 #define PONG    "+PONG\r\n"
 #define NOPERM  "-NOPERM no permissions\r\n"
@@ -26,7 +28,7 @@ static void a_server_that_only_refuses_us_is_alive(void **state)
 		 "*2\r\n$4\r\nAUTH\r\n$3\r\na b\r\n" PING QUIT},
 		{ANY ", user: layer4_lb, password: p",
 		 {"-WRONGPASS no\r\n", "-NOAUTH no\r\n"},
-		 "good",
+		 "user or password is refused",
 		 "*3\r\n$4\r\nAUTH\r\n$9\r\nlayer4_lb\r\n$1\r\np\r\n" PING QUIT},
 		{ANY, {"-LOADING wait\r\n"}, REFUSES ": \"-LOADING wait\\r\\n\"", PING QUIT},
 		{ANY, {"-ERR Connection refused\r\n"}, REFUSES},
@@ -41,7 +43,11 @@ static void a_server_that_only_refuses_us_is_alive(void **state)
 static void a_role_passes_only_if_it_is_seen(void **state)
 {
 	const struct talk talks[] = {
-		{PRIMARY, {PONG, MASTER}, "good", PING INFO QUIT},
+		{PRIMARY, {PONG, MASTER, NIL}, "good", PING INFO SET QUIT},
+		{PRIMARY, {PONG, MASTER, NOPERM}, "good"},
+		{PRIMARY, {PONG, MASTER, "-MOVED 1 h:1\r\n"}, "good"},
+		{PRIMARY, {PONG, MASTER, "-CLUSTERDOWN Hash slot not served\r\n"}, "good"},
+		{PRIMARY, {PONG, MASTER, "-CLUSTERDOWN The cluster\r\n"}, "the primary refuses"},
 		{REPLICA, {PONG, MASTER}, "role is primary", PING INFO QUIT},
 		{PRIMARY, {PONG, "$27\r\nx:role:master\r\nrole:slave\r\n\r\n"}, "role is replica"},
 		{PRIMARY,
@@ -54,7 +60,7 @@ static void a_role_passes_only_if_it_is_seen(void **state)
 		 {"-NOAUTH no\r\n"},
 		 "the role cannot be seen: the server wants a password"},
 		{PRIMARY, {PONG, NOPERM, NOPERM}, "the role cannot be seen with INFO or ROLE"},
-		{PRIMARY, {PONG, NOPERM, "*3\r\n$6\r\nmaster\r\n"}, "good"},
+		{PRIMARY, {PONG, NOPERM, "*3\r\n$6\r\nmaster\r\n:9\r\n*0\r\n", NIL}, "good"},
 		{PRIMARY, {PONG, "$0\r\n\r\n", "*2\r\n$8\r\nsentinel\r\n"}, "role is sentinel"},
 		{PRIMARY, {PONG, NOPERM, "*2\r\n$1\r\nx\r\n"}, "the role is unknown"},
 		{PRIMARY,
