@@ -14,6 +14,12 @@ enum lb_failure_kind {
 	LB_FAILURE_STALLED,     /* the backend does not acknowledge data */
 };
 
+/*
+ * In place of a client: a connect from a client's own address has failed. The backend's firewall may
+ * have refused just that client, so this counts only if failover/confirm.h fails too.
+ */
+#define LB_FAILURE_UNCONFIRMED UINT64_MAX
+
 struct lb_failure {
 	struct lb_failure *next;
 	uint64_t client; /* hash of the client that may have caused it; 0: no client can have */

@@ -344,6 +344,13 @@ static size_t backend_tls_agreed_on(const SSL *ssl, unsigned char offer[OFFER_BY
 	return 1 + len;
 }
 
+bool lb_backend_tls_offers_clients_protocol(const struct lb_backend_tls *tls, const SSL *client)
+{
+	unsigned char offer[OFFER_BYTES];
+
+	return tls->passes_alpn && backend_tls_agreed_on(client, offer) > 1;
+}
+
 bool lb_backend_tls_agrees(const SSL *ssl, const SSL *client)
 {
 	const struct lb_backend_tls *tls = SSL_CTX_get_app_data(SSL_get_SSL_CTX(ssl));
@@ -452,4 +459,10 @@ const char *lb_backend_tls_distrust(const SSL *ssl)
 	if (!SSL_get0_peer_certificate(ssl))
 		return "no certificate";
 	return result == X509_V_OK ? NULL : X509_verify_cert_error_string(result);
+}
+
+bool lb_backend_tls_rejects_certificate(const SSL *ssl)
+{
+	return SSL_get_verify_mode(ssl) != SSL_VERIFY_NONE &&
+	       SSL_get_verify_result(ssl) != X509_V_OK;
 }

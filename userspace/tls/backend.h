@@ -51,6 +51,8 @@ const struct lb_expiries *lb_backend_tls_expiries(const struct lb_backend_tls *t
 
 /* The name of <client> (NULL: none) that its backend is asked for. NULL: there is none. */
 const char *lb_backend_tls_clients_name(const struct lb_backend_tls *tls, const SSL *client);
+/* Whether a backend is offered a protocol (ALPN) that <client> has chosen. */
+bool lb_backend_tls_offers_clients_protocol(const struct lb_backend_tls *tls, const SSL *client);
 /*
  * Makes a TLS connection over <fd>, which is connected to <b> at <addr> and stays the caller's. The
  * server name is that of the rule, else the backend's `tls_name`, else its host. `send_name` and
@@ -72,6 +74,8 @@ SSL *lb_backend_tls_open_check(struct lb_backend_tls *tls, int fd, const struct 
 void lb_backend_tls_defer_trust(SSL *ssl);
 /* After the handshake: why the backend's certificate is not trusted; NULL: there is no reason. */
 const char *lb_backend_tls_distrust(const SSL *ssl);
+/* After a failed handshake: whether a certificate has come, and is not trusted. */
+bool lb_backend_tls_rejects_certificate(const SSL *ssl);
 /*
  * Whether the backend speaks the protocol (ALPN) that it was offered. To be called after the
  * handshake.

@@ -177,7 +177,7 @@ static bool begin_draw_own_port(struct begin *b)
 		if (!own.sa.sa_family) {
 			lb_failed_tries_log(b->rule->config->name, b->backend, LB_TRY_UNREACHABLE,
 					    "this host has no route to it", 1);
-			lb_account_failed(b->udp->opts.account, b->rule, b->backend, 1);
+			lb_account_failed(b->udp->opts.account, b->rule, b->backend, 1, 0);
 			return begin_refuse(b, LB_REASON_CONNECT_FAILED);
 		}
 		*key = begin_backend_key(b, &own);

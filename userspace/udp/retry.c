@@ -15,6 +15,7 @@
 #include "backend/balance/sticky.h"
 #include "base/cleanup.h"
 #include "host/networks.h"
+#include "rule/limits/client_key.h"
 #include "udp/client_port.h"
 #include "udp/copy/copy.h"
 #include "udp/lane.h"
@@ -41,11 +42,14 @@ void lb_udp_history_free(struct lb_udp_history **h)
 static bool retry_note(struct lb_udp_entry *e, int error)
 {
 	const struct lb_failed_try failed = {lb_udp_target(e), lb_try_failure_of(error), error};
+	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
 	uint64_t retries = e->rule->config->retries;
 
 	lb_failed_tries_log(e->rule->config->name, e->backend, failed.failure,
 			    lb_try_udp_cause(error), 1);
-	lb_account_failed(e->udp->opts.account, e->rule, e->backend, 1);
+	/* A firewall that sees the client's address may refuse just that client. */
+	lb_account_failed(e->udp->opts.account, e->rule, e->backend, 1,
+			  lb_backend_keeps_clients(e->backend) ? lb_client_hash(&client) : 0);
 	if (e->served)
 		lb_udp_history_free(&e->history);
 	if (!e->history)

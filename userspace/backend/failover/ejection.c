@@ -348,24 +348,66 @@ static bool ejection_blames_source(const struct watched *w)
 					   w->rule->config->timeouts.connect_ms + MOVE_MS);
 }
 
+static bool ejection_counts_failures(const struct watched *w)
+{
+	return w->passive.last && !ejection_blames_source(w);
+}
+
+static void ejection_on_confirmed(void *arg, bool failed)
+{
+	struct watched *w = arg;
+	bool counts = ejection_counts_failures(w);
+
+	lb_confirmation_free(&w->confirmation);
+	for (uint32_t i = 0; failed && counts && i < w->unconfirmed; i++)
+		ejection_note_failure(w, 0, health_now_ms(w));
+	if (failed)
+		lb_health_tell_sign(w, LB_HEALTH_SIGN_CONNECT);
+	else if (counts && lb_backend_probation(w->backend))
+		ejection_end(w, LB_PROBATION_DUE);
+}
+
+/* Lets <count> failures wait for a confirmation. Without a port, there is none to be had. */
+static void ejection_confirm(struct watched *w, uint32_t count)
+{
+	w->unconfirmed = count + (w->confirmation ? w->unconfirmed : 0);
+	if (!w->confirmation && lb_addr_port(&w->backend->addr))
+		w->confirmation =
+			lb_confirmation_new(&w->health->confirmations, w->health->opts.loop,
+					    w->backend, ejection_on_confirmed, w);
+	if (!w->confirmation)
+		ejection_on_confirmed(w, true);
+}
+
+static void ejection_take_failures(struct watched *w, const struct lb_failure *all)
+{
+	bool own = false; /* a failure that no client can have caused */
+	bool counts = ejection_counts_failures(w);
+	uint32_t unconfirmed = 0;
+
+	if (w->check)
+		lb_health_check_doubt(w->check);
+	for (const struct lb_failure *f = all; f; f = f->next) {
+		own = own || !f->client;
+		if (f->client == LB_FAILURE_UNCONFIRMED)
+			unconfirmed++;
+		else if (counts)
+			ejection_note_failure(w, f->client, health_now_ms(w));
+	}
+	if (unconfirmed)
+		ejection_confirm(w, unconfirmed);
+	if (own)
+		lb_health_tell_sign(w, LB_HEALTH_SIGN_CONNECT);
+}
+
 static void ejection_on_failures(void *arg)
 {
 	struct watched *w = arg;
 	struct lb_backend *held = w->backend;
-	uint64_t now = health_now_ms(w);
 	LB_AUTO(lb_failures_free) struct lb_failure *all = lb_failures_take(&w->failures);
-	bool own = false; /* a failure that no client can have caused */
-	bool counts;
 
-	if (!w->away && w->check)
-		lb_health_check_doubt(w->check);
-	counts = !w->away && w->passive.last && !ejection_blames_source(w);
-	for (struct lb_failure *f = all; f && counts; f = f->next)
-		ejection_note_failure(w, f->client, now);
-	for (const struct lb_failure *f = all; f && !own; f = f->next)
-		own = !f->client;
-	if (!w->away && own)
-		lb_health_tell_sign(w, LB_HEALTH_SIGN_CONNECT);
+	if (!w->away)
+		ejection_take_failures(w, all);
 	lb_pool_put(&held);
 }
 

@@ -673,6 +673,7 @@ void lb_health_unwatch(struct lb_backend *b)
 	w->away = true;
 	health_end_sharing(w);
 	lb_health_checks_remove(&w->check);
+	lb_confirmation_free(&w->confirmation);
 	lb_timer_stop(w->health->opts.loop, &w->back);
 	w->unproven = false;
 	lb_timer_stop(w->health->opts.loop, &w->slow);
@@ -773,6 +774,7 @@ int lb_health_new(struct lb_health_service **ret, const struct lb_health_opts *o
 	if (!h)
 		return -ENOMEM;
 	h->opts = *opts;
+	lb_list_init(&h->confirmations);
 	lb_rebalancer_init(&h->rebalancer, opts->loop);
 	err = lb_health_checks_new(&h->checks, &checks);
 	if (err)
@@ -801,6 +803,7 @@ void lb_health_free(struct lb_health_service **ph)
 	if (!h)
 		return;
 	*ph = NULL;
+	lb_confirmations_fini(&h->confirmations);
 	lb_health_checks_free(&h->checks);
 	lb_rebalancer_fini(&h->rebalancer);
 	free(h);

@@ -10,6 +10,7 @@
 
 #include "backend/balance/select.h"
 #include "backend/check/health_check.h"
+#include "backend/failover/confirm.h"
 #include "backend/failover/health.h"
 #include "backend/failover/rebalance.h"
 #include "backend/failures.h"
@@ -45,6 +46,8 @@ struct watched {
 	uint64_t slow_from_ms; /* when the slow start began */
 	/* failures that flows have reported, and the loop has not read */
 	struct lb_failures failures;
+	struct lb_confirmation *confirmation; /* NULL: none is under way */
+	uint32_t unconfirmed;                 /* failures that wait for it */
 	struct lb_rebalance rebalance;
 	/* the backend is not watched, for the time being or for good */
 	bool away;
@@ -53,6 +56,7 @@ struct watched {
 struct lb_health_service {
 	struct lb_health_opts opts;
 	struct lb_health_checks *checks;
+	struct lb_list confirmations;
 	struct lb_rebalancer rebalancer;
 	/* atomic: other nodes have sent results, and a message to the loop is under way */
 	bool heard;

@@ -98,12 +98,12 @@ void lb_account_sni_route(struct lb_account *a, const struct lb_rule *sni_route,
 }
 
 void lb_account_failed(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
-		       uint32_t count)
+		       uint32_t count, uint64_t client)
 {
 	lb_count(&lb_account_of(a, rule)->connect_failures, count);
 	account_share(&b->counts.connect_failures, count);
 	for (uint32_t i = 0; i < count && i < FAILURES_MAX; i++)
-		lb_rule_failed(rule, b, LB_FAILURE_CONNECT, 0);
+		lb_rule_failed(rule, b, LB_FAILURE_CONNECT, client);
 }
 
 void lb_account_unanswered(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b)

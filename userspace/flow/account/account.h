@@ -130,9 +130,12 @@ void lb_account_client(struct lb_account *a, const struct lb_rule *rule, const s
 void lb_account_open(struct lb_account *a, const struct lb_rule *rule, int64_t flows);
 /* Adds <flows>, 1 or -1, to the open flows of <sni_route>. Does nothing if that is a rule. */
 void lb_account_sni_route(struct lb_account *a, const struct lb_rule *sni_route, int64_t flows);
-/* Counts <count> connects that have failed, and reports them to passive health. Neither is NULL. */
+/*
+ * Counts <count> connects that have failed, and reports them to passive health. Neither <rule> nor
+ * <b> is NULL. For <client> see lb_rule.failed.
+ */
 void lb_account_failed(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
-		       uint32_t count);
+		       uint32_t count, uint64_t client);
 /*
  * Counts a connect that found no way back (backend/source/way_back.h). Health checks are not told.
  */

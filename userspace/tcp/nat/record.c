@@ -186,7 +186,8 @@ void lb_nat_record_failed(struct lb_account *a, const struct lb_graft_owner *own
 
 	/* A session counts each try as a connection to the backend, too. */
 	__atomic_fetch_add(&b->counts.connections, count, __ATOMIC_RELAXED);
-	lb_account_failed(a, owner->rule, b, count);
+	lb_account_failed(a, owner->rule, b, count,
+			  lb_backend_keeps_clients(b) ? LB_FAILURE_UNCONFIRMED : 0);
 	lb_failed_tries_log(owner->rule->config->name, b, lb_try_failure_of(nat_record_errors[how]),
 			    strerror(nat_record_errors[how]), count);
 }

@@ -110,21 +110,32 @@ static void connect_tell_sticky(const struct lb_session *s, uint64_t id)
 				config->redispatch && !config->retries);
 }
 
-/*
- * Gives up the session's backend and closes the connection to it. <own_fault>: the failure is due
- * to this host or to the client, so it is not counted against the backend.
- */
-static void connect_backend_drop(struct lb_session *s, bool own_fault)
+static enum lb_blame connect_blame_for_error(const struct lb_session *s)
+{
+	return s->from_client ? LB_BLAME_UNCONFIRMED : LB_BLAME_BACKEND;
+}
+
+/* Returns the client of lb_rule.failed. */
+static uint64_t connect_suspect(const struct lb_session *s, enum lb_blame blame)
+{
+	if (blame == LB_BLAME_UNCONFIRMED)
+		return LB_FAILURE_UNCONFIRMED;
+	return blame == LB_BLAME_EITHER ? lb_client_hash(&s->client) : 0;
+}
+
+/* Gives up the session's backend and closes the connection to it. */
+static void connect_backend_drop(struct lb_session *s, enum lb_blame blame)
 {
 	struct lb_leg *leg = &s->pair.leg[LB_LEG_BACKEND];
-	bool counts = !own_fault && !s->port_closed;
+	bool counts = blame != LB_BLAME_NAME && blame != LB_BLAME_NONE && !s->port_closed;
 	/* A refused name blames no backend, but the client must not stay bound to this one. */
-	bool tells_sticky = s->sticky && (counts || s->name_refused);
+	bool tells_sticky = s->sticky && (counts || blame == LB_BLAME_NAME);
 	uint64_t id = s->backend->id;
 	int fd = leg->watch.fd;
 
 	if (counts)
-		lb_account_failed(&s->env->account, s->served_by, s->backend, 1);
+		lb_account_failed(&s->env->account, s->served_by, s->backend, 1,
+				  connect_suspect(s, blame));
 	/* If neither the rule nor the SNI route has a bypass, only this backend needed one. */
 	if (!s->rule->same_host && !s->served_by->same_host)
 		lb_carrier_end_bypass(&s->pair);
@@ -251,7 +262,7 @@ static enum lb_step connect_on_start_failed(struct lb_session *s, int err)
 {
 	/* The selection passes over such backends, unless a reload has just changed them. */
 	if (err == -NO_SOURCE) {
-		connect_backend_drop(s, true);
+		connect_backend_drop(s, LB_BLAME_NONE);
 		s->plan.uncounted++;
 		s->reason = LB_REASON_NO_SOURCE;
 		return LB_STEP_NEXT;
@@ -261,7 +272,9 @@ static enum lb_step connect_on_start_failed(struct lb_session *s, int err)
 	 * The backend is not to blame for that, nor has it failed if it is only busy.
 	 */
 	connect_note_error(s, -err);
-	connect_backend_drop(s, lb_is_own_shortage(err) || err == -EADDRNOTAVAIL || err == -EBUSY);
+	connect_backend_drop(s, lb_is_own_shortage(err) || err == -EADDRNOTAVAIL || err == -EBUSY
+					? LB_BLAME_NONE
+					: connect_blame_for_error(s));
 	s->reason = err == -EADDRNOTAVAIL ? LB_REASON_NO_PORT
 		    : err == -ETIMEDOUT   ? LB_REASON_CONNECT_TIMEOUT
 					  : LB_REASON_CONNECT_FAILED;
@@ -311,7 +324,7 @@ static enum lb_step connect_try_backend(struct lb_session *s, struct lb_backend 
 	s->port_closed = s->port_silent = false;
 	connect_backend_set(s, b);
 	if (!lb_session_aim(s)) {
-		connect_backend_drop(s, true);
+		connect_backend_drop(s, LB_BLAME_NONE);
 		return LB_STEP_CLOSE;
 	}
 	err = lb_plan_note_try(&s->plan, b->id);
@@ -503,8 +516,8 @@ enum lb_step lb_connect_retry(struct lb_session *s)
 	lb_timer_stop(s->env->carrier.loop, &s->timer);
 	s->connected_ns = 0;
 	connect_note_failure(s, LB_TRY_TLS, 0, s->pair.detail);
-	connect_backend_drop(s, s->name_refused);
-	s->name_refused = false;
+	connect_backend_drop(s, s->tls_blame);
+	s->tls_blame = LB_BLAME_BACKEND;
 	return connect_try_next(s);
 }
 
@@ -537,7 +550,7 @@ enum lb_step lb_connect_event(struct lb_session *s, unsigned int leg, uint32_t e
 		return connect_on_client_event(s, events);
 	if (events & EPOLLERR) {
 		connect_note_error(s, connect_error_of(backend));
-		connect_backend_drop(s, false);
+		connect_backend_drop(s, connect_blame_for_error(s));
 		s->reason = LB_REASON_CONNECT_FAILED;
 		return connect_try_next(s);
 	}
@@ -621,7 +634,7 @@ static enum lb_step connect_on_silence(struct lb_session *s, enum lb_silence sil
 		s->reason = LB_REASON_CLIENT_NO_WAY_BACK;
 		break;
 	}
-	connect_backend_drop(s, silence != LB_SILENCE_TIMEOUT);
+	connect_backend_drop(s, silence == LB_SILENCE_TIMEOUT ? LB_BLAME_BACKEND : LB_BLAME_NONE);
 	return connect_try_next(s);
 }
 

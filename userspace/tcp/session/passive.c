@@ -7,6 +7,7 @@
 #include <sys/param.h>
 
 #include "base/cleanup.h"
+#include "rule/limits/client_key.h"
 #include "tcp/session/session.h"
 #include "tcp/table/repair.h"
 
@@ -59,7 +60,8 @@ void lb_stalled_check(struct lb_flow_env *env)
 			continue;
 		s->stalled = true;
 		lb_causes_flow_failed(s->backend, "data was not acknowledged");
-		lb_rule_failed(s->served_by, s->backend, LB_FAILURE_STALLED, 0);
+		lb_rule_failed(s->served_by, s->backend, LB_FAILURE_STALLED,
+			       lb_client_hash(&s->client));
 	}
 }
 

@@ -40,6 +40,15 @@ struct lb_session_heritage {
 	uint64_t id, earlier_ns;
 };
 
+/* What passive health makes of a failed try. */
+enum lb_blame {
+	LB_BLAME_BACKEND = 0,
+	LB_BLAME_UNCONFIRMED, /* see LB_FAILURE_UNCONFIRMED */
+	LB_BLAME_EITHER,      /* the client may have caused it, so it counts once for each client */
+	LB_BLAME_NAME, /* nothing: the backend has refused the name that the client asked for */
+	LB_BLAME_NONE, /* nothing: it is due to this host or to the client */
+};
+
 struct lb_session {
 	struct lb_pair pair;
 	struct lb_list node; /* in env->sessions */
@@ -105,7 +114,7 @@ struct lb_session {
 	bool offers_alpn;      /* the route stage has read a ClientHello that offers protocols */
 	bool passed_over;      /* it has given back a backend, and not tried or waited since */
 	bool awaits_terms;     /* it is <held> until a reload has exchanged the router */
-	bool name_refused;     /* the last handshake with a backend failed for the client's name */
+	uint8_t tls_blame;     /* enum lb_blame: for the last TLS handshake with a backend */
 	bool has_spoken;       /* payload of the client was seen to wait in its socket */
 	bool owes_ack;         /* the backend's socket delays the last ACK of its handshake */
 	bool rechecked;

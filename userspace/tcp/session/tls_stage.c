@@ -325,6 +325,22 @@ static void tls_start_timer(struct lb_session *s)
 	lb_timer_start(s->env->carrier.loop, &s->timer, s->served_by->config->timeouts.connect_ms);
 }
 
+/* The handshake has failed. The client is a suspect if the backend has learnt anything about it. */
+static enum lb_blame tls_out_blame(const struct lb_session *s)
+{
+	const SSL *client = s->pair.leg[LB_LEG_CLIENT].tls.ssl;
+
+	/* Servers refuse a name in many ways: an alert, another certificate, or a close. */
+	if (lb_backend_tls_clients_name(s->backend_tls, client))
+		return LB_BLAME_NAME;
+	if (lb_backend_tls_rejects_certificate(s->pair.leg[LB_LEG_BACKEND].tls.ssl))
+		return LB_BLAME_BACKEND;
+	return s->from_client || s->header_out ||
+			       lb_backend_tls_offers_clients_protocol(s->backend_tls, client)
+		       ? LB_BLAME_EITHER
+		       : LB_BLAME_BACKEND;
+}
+
 static enum lb_step tls_out_step(struct lb_session *s, bool again)
 {
 	struct lb_leg *leg = &s->pair.leg[LB_LEG_BACKEND];
@@ -333,6 +349,7 @@ static enum lb_step tls_out_step(struct lb_session *s, bool again)
 	case SHAKEN:
 		if (!lb_backend_tls_agrees(leg->tls.ssl, s->pair.leg[LB_LEG_CLIENT].tls.ssl)) {
 			s->pair.detail = "another protocol (ALPN)";
+			s->tls_blame = LB_BLAME_EITHER;
 			return tls_out_failed(s);
 		}
 		tls_note_shaken(s, LB_LEG_BACKEND);
@@ -340,9 +357,7 @@ static enum lb_step tls_out_step(struct lb_session *s, bool again)
 		s->pair.error = 0;
 		return LB_STEP_NEXT;
 	case FAILED:
-		/* Servers refuse a name in many ways: an alert, another certificate, or a close. */
-		s->name_refused = lb_backend_tls_clients_name(s->backend_tls,
-							      s->pair.leg[LB_LEG_CLIENT].tls.ssl);
+		s->tls_blame = tls_out_blame(s);
 		return tls_out_failed(s);
 	case QUEUED:
 		/* The timer measures the backend, but now the backend waits for this daemon. */
