@@ -2,8 +2,8 @@
 # connections. While the primary is down, writers get the standby, which refuses to write until its
 # read_only is off.
 #
-# The health checks log in, because the servers would otherwise count them as connection errors.
-# Their user must exist on the primary:
+# The health checks log in, so that they notice a server that is full or frozen. Their user must
+# exist on the primary:
 #
 #   CREATE USER layer4_lb@'%';
 rules:
