@@ -92,7 +92,6 @@ def test_a_backend_that_restarts_keeps_its_clients(daemon, serve, connect, check
         if checked:
             wait_until(lambda: d.metric("l4lb_backend_health_checks_total") >= 2, 5,
                        "both are checked")
-            wait_until(lambda: spare.connections, 5, "the backup has accepted its check")
         main.close()
         found = spare.connections
         client = connect()

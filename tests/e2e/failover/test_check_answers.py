@@ -116,6 +116,58 @@ def test_redis_in_other_states(daemon, redis):
         (BACK + 4, REDIS, UP), (BACK + 4, PRIMARY, "role is sentinel"))
 
 
+def test_a_redis_that_refuses_the_password_passes_only_if_no_other_does(daemon, redis):
+    asks = [redis(BACK + i, f"requirepass {SECRET}") for i in range(2)]
+    c = config((BACK, {**REDIS, "password": SECRET}))
+    c["rules"][0]["backends"].append(f"{HOST}:{BACK + 1}")
+    with daemon(c) as d:
+        wait_status(d, 2, 20)
+        asks[0]("-a", SECRET, "config", "set", "requirepass", "new")
+        wait_verdict(d, 0, "user or password is refused")
+        asks[1]("-a", SECRET, "config", "set", "requirepass", "new")
+        wait_until(lambda: d.count_log("no other backend does better: user or password") == 2, 20,
+                   lambda: d.log)
+        wait_status(d, 2, 20)
+
+
+@pytest.mark.parametrize(("refusal", "undo", "cause"), [
+    ("config set min-replicas-to-write 2", "config set min-replicas-to-write 1", "-NOREPLICAS"),
+    ("config set maxmemory 1", "config set maxmemory 0", "-OOM")], ids=["replicas", "oom"])
+def test_a_redis_primary_that_refuses_writes_gets_no_writers(net, daemon, redis, refusal, undo,
+                                                             cause):
+    ask = redis(BACK, "repl-diskless-sync-delay 0", "min-replicas-to-write 1")
+    redis(BACK + 1, f"replicaof 127.0.0.1 {BACK}")
+    c = config((BACK, PRIMARY))
+    c["rules"][0]["on_down"] = "reset"
+    with daemon(c) as d:
+        wait_status(d, 1, 30)
+        with net.connect(LB_ADDR[4], LISTEN) as client:
+            ask(*refusal.split())
+            wait_verdict(d, 0, cause)
+            if cause == "-OOM":  # this client could free memory
+                client.sendall(b"DEL k\r\n")
+                assert client.recv(9) == b":0\r\n"
+        ask(*undo.split())
+        wait_status(d, 1, 20)
+    assert "rdb_changes_since_last_save:0" in ask("info", "persistence")
+
+
+def test_a_redis_primary_that_lets_writes_wait_keeps_its_clients(daemon, redis):
+    redis(BACK)("client", "pause", 60000, "write")
+    with daemon(config((BACK, {**PRIMARY, "timeout_ms": 1500}))) as d:
+        wait_until(lambda: d.count_log("does better: the primary lets writes wait"), 20, "a warning")
+        wait_status(d, 1, 5)
+
+
+def test_a_redis_user_who_may_not_write_tries_it_once(daemon, redis):
+    ask = redis(BACK, f"user watch on >{SECRET} +ping +info")
+    with daemon(config((BACK, {**PRIMARY, "user": "watch", "password": SECRET}))) as d:
+        wait_until(lambda: d.metric("l4lb_backend_health_checks_total") >= 5, 20, "five checks")
+        wait_status(d, 1, 5)
+        assert d.count_log("it cannot try a write: its user needs") == 1
+    assert "errorstat_NOPERM:count=1\n" in ask("info", "errorstats")
+
+
 def test_redis_that_is_busy_full_or_loading(net, daemon, redis):
     def send(port, text):
         conn = net.call(BACKEND, lambda: socket.create_connection((HOST, port), 10))

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
-"""A check ends without a reset, whatever its result, and its ending holds up nothing."""
+"""A check that a server sees ends without a reset, and its ending holds up nothing."""
+import contextlib
 import queue
 import socket
 import ssl
@@ -12,7 +13,7 @@ from lbtest import backends, machine
 from lbtest.backends import Backend, wait_status
 from lbtest.certs import Authority
 from lbtest.daemon import rule
-from lbtest.net import BACKEND_ADDR, LB_ADDR
+from lbtest.net import BACKEND, BACKEND_ADDR, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 from lbtest.reloading import reload
 
@@ -101,12 +102,34 @@ def test_a_check_that_is_given_up_says_goodbye_and_hears_the_late_answer(daemon,
     d.check_gone()
 
 
+def test_a_check_that_only_connects_is_not_seen(net, daemon):
+    with contextlib.closing(Backend(net, BACK, backends.resets)) as b, \
+            daemon(one({"interval_ms": 10, "timeout_ms": 5000})) as d:
+        wait_until(lambda: d.metric("l4lb_backend_health_checks_total") > 50, 20, "50 checks")
+        # The kernel sends the last ACK by itself if the daemon is kept waiting for 200 ms.
+        assert b.connections < 5
+        assert d.metric("l4lb_backend_health_check_failures_total") == 0
+
+
 def test_a_backend_that_never_closes_holds_few_descriptors(net, daemon):
     b = Backend(net, BACK, lambda conn, stop: stop.wait())
     with daemon(one({"enabled": False})) as d:
         before = machine.process_fds(d.pid)["other"]
-        reload(d, one({"interval_ms": 10, "timeout_ms": 5000}))
+        reload(d, one({"interval_ms": 10, "timeout_ms": 5000, "send": "hello"}))
         wait_until(lambda: b.connections > 50, 20, "50 checks")
         wait_until(lambda: machine.process_fds(d.pid)["other"] <= before + 5, 3, "five descriptors")
         wait_status(d, 1, 1)
     b.close()
+
+
+def test_silent_backends_hold_up_no_check_of_another_rule(net, daemon):
+    config = one({"interval_ms": 10, "timeout_ms": 5000})
+    config["rules"].insert(0, rule(
+        "many", f"{LB_ADDR[4]}:{LISTEN + 1}", [f"{BACKEND_ADDR[4]}:{20000 + i}" for i in range(700)],
+        health_check={"timeout_ms": "10min"}))
+    deaf = "chain c { type filter hook input priority 0; tcp dport 20000-20699 drop; }"
+    with contextlib.closing(Backend(net, BACK, backends.resets)) as b, net.nft(BACKEND, deaf), \
+            daemon(config) as d:
+        wait_until(lambda: machine.process_fds(d.pid)["other"] > 500, 20, "checks wait", 0.1)
+        b.close()
+        wait_status(d, 0, 20, rule="r")

@@ -109,7 +109,7 @@ class Redis(Backend):
                 conn.sendall(self.name.encode())
                 continue
             self.answers.wait(60)
-            conn.sendall(b"+PONG\r\n" * (b"PING" in got) +
+            conn.sendall(b"+PONG\r\n" * (b"PING" in got) + b"$-1\r\n" * (b"SET" in got) +
                          b"$%d\r\n%s\r\n" % (len(info), info) * (b"INFO" in got))
 
 

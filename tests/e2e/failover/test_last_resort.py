@@ -4,6 +4,7 @@ No client is refused while a backend works: ejected backends as the last resort,
 and the queue for a client whose tries went to dead backends.
 """
 import contextlib
+import socket
 import time
 
 import pytest
@@ -13,7 +14,7 @@ from lbtest.backends import wait_status
 from lbtest.daemon import NO_LEASE
 from lbtest.nat import many_clients, serve  # pylint: disable=unused-import
 from lbtest.nat import BACK, CLIENTS, TO, addr, ask, echoes, names, nat_rule, talk
-from lbtest.net import BACKEND
+from lbtest.net import BACKEND, CLIENT
 from lbtest.process import wait_until
 
 METHODS = ["weighted_round_robin", "least_connections", "random_two", "source_hash", "first"]
@@ -143,7 +144,9 @@ def test_a_backend_that_took_no_data_returns_when_it_does(net, begin, serve):
             f"tcp dport {BACK} tcp flags & psh == psh drop; }}")
     with contextlib.ExitStack() as stack:
         with net.nft(BACKEND, deaf):
-            stack.enter_context(net.connect(*TO)).sendall(b"x")
+            for source in CLIENTS[:2]:
+                stack.enter_context(net.call(CLIENT, socket.create_connection, TO, 5,
+                                             (source, 0))).sendall(b"x")
             wait_status(d, 0, 10, backend=addr(0))
             spare.close()
             client = stack.enter_context(net.connect(*TO))

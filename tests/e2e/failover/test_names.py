@@ -302,7 +302,7 @@ def test_an_optional_name_may_get_its_address_after_the_start(daemon, net, folde
 
 def test_each_current_address_is_checked_exactly_once_per_interval(daemon, net, folder, server):
     interval = 200
-    check = {"enabled": True, "interval_ms": interval, "timeout_ms": 3000, "rise": 1, "fall": 2}
+    check = {"interval_ms": interval, "timeout_ms": 3000, "rise": 1, "fall": 2, "send": "count me"}
     each = {addr: Backend(net, BACK, greets, addr) for addr in ADDRS[:4]}
     try:
         server.set(a=ADDRS[:2])

@@ -9,8 +9,8 @@ import pytest
 from lbtest import backends, clients, graft, lane as lanes
 from lbtest.backends import Backend, wait_status
 from lbtest.daemon import rule
-from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB_ADDR
-from lbtest.process import wait_until
+from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
+from lbtest.process import run, wait_until
 
 LISTEN, BACK = 7090, 8090
 EJECT = 3000  # ms
@@ -149,7 +149,12 @@ def test_connect_timeouts_eject_a_backend(net, daemon, serve):
 
 
 @pytest.mark.parametrize("carrier", ["relay", "sockmap"])
-def test_unacknowledged_data_ejects_a_backend(net, daemon, request, carrier):
+@pytest.mark.parametrize(("sources", "dropped", "ejects"), [
+    (CLIENTS[:1] * 3, "", True), (CLIENTS[:3], "tcp flags psh", True),
+    (CLIENTS[:1] * 3, "tcp flags psh", False)], ids=["dead host", "three clients", "one client"])
+def test_unacknowledged_data_ejects_a_backend_unless_one_client_causes_it(net, daemon, request,
+                                                                          carrier, sources, dropped,
+                                                                          ejects):
     c = config(1)
     c["rules"][0].update(acceleration=carrier,
                          backends=[addr(0), {"addr": addr(1), "backup": True}])
@@ -157,12 +162,20 @@ def test_unacknowledged_data_ejects_a_backend(net, daemon, request, carrier):
     lanes.skip_without(carrier, d)
     site = graft.Site(d, (LB_ADDR[4], LISTEN), (BACKEND_ADDR[4], BACK))
     request.addfinalizer(site.close)
-    flows = site.open_busy(3)
-    deaf = f"chain c {{ type filter hook input priority 0; tcp dport {BACK} drop; }}"
+    flows = []
+    for source in sources:
+        site.source = source
+        flows += site.open_busy(1)
+    deaf = f"chain c {{ type filter hook input priority 0; tcp dport {BACK} {dropped} drop; }}"
     with net.nft(BACKEND, deaf):
         for f in flows:
             f.client.sendall(b"hello")
-        wait_status(d, 0, 5, backend=addr(0))
+        if ejects:
+            wait_status(d, 0, 10, backend=addr(0))
+        else:
+            wait_until(lambda: run(*net.inside(LB), "ss", "-Htni", f"dport = {BACK}")
+                       .stdout.count("backoff:4") == 3, 20, "four timeouts", every=0.2)
+            assert not d.count_log("is ejected")
     # The flows stay open: an ejection does not cut existing connections.
     for f in flows:
         assert f.server.recv(5) == b"hello"

@@ -139,6 +139,14 @@ def test_a_variable_in_a_number_needs_its_value(importer):
     assert yaml.safe_load(importer(files, env={"TRIES": "9"}).stdout)["rules"][0]["retries"] == 9
 
 
+@pytest.mark.parametrize(("word", "value"), [
+    ("[$A]:81", "::1"), ("$A:81", "::1"), ("$A:81", "[::1]"), ("::$A:81", "1"), ("$A", "[::1]:81")])
+def test_an_ipv6_address_in_a_variable_has_brackets(importer, word, value):
+    done = importer({"h.cfg": f'listen a\n bind "{word}"\n server s "{word}"\n'}, env={"A": value})
+    made = yaml.safe_load(done.stdout.replace("!env ", "").replace("${A}", value))["rules"][0]
+    assert "[::1]:81" in str(made["listen"]) and "[::1]:81" in str(made["backends"]), done.stdout
+
+
 def test_many_names_fit_into_one_route_and_routes_beyond_the_limit_are_named(importer):
     def imported(targets):
         entries = "".join(f"n{i}.org 10.0.0.1:{port};\n" for i, port in enumerate(targets))

@@ -110,6 +110,7 @@ class Site:
         self.daemon, self.net = daemon, daemon.net
         self.listen = listen
         self.family = socket.AF_INET6 if ":" in listen[0] else socket.AF_INET
+        self.source = ""  # the address of the next clients; "": any
         self.flows = []
         self.listener = self.net.call(BACKEND, lambda: socket.create_server(
             backend, family=self.family, backlog=1024))
@@ -119,9 +120,9 @@ class Site:
         sock = socket.socket(self.family)
         sock.settimeout(_SECONDS)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if port:
+        if port or self.source:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            sock.bind(("", port))
+            sock.bind((self.source, port))
         sock.connect(self.listen)
         return sock
 

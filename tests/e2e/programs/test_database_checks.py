@@ -79,7 +79,8 @@ def test_mariadb_does_not_block_checks_without_an_account(net, daemon, mariadb):
     d = daemon(rules("mysql", {"r": (BACKEND_ADDR[4], {}, {"user": "nobody"})})).start()
     run_checks(d)
     assert login(net, LB) == "1\n"
-    assert "Access denied for user 'nobody'" in mariadb.stderr  # such a check costs a log line
+    assert mariadb.stderr.count("Access denied for user 'nobody'") == 1
+    assert d.count_log("CREATE USER 'nobody'@'%';") == 1
     assert "Aborted connection" not in mariadb.stderr
     d.stop()
 
@@ -97,8 +98,8 @@ def test_mariadb_that_refuses_clients_is_down_with_its_own_error(net, daemon, ma
     assert "is down: error 1040: Too many connections (1 in a row)" in d.log
     d.stop()
 
-    # A plain TCP check, in contrast, makes MariaDB block the load balancer's host.
-    d = daemon(rules("tcp", {"r": (BACKEND_ADDR[4], {}, {})})).start()
+    # A check that leaves after the greeting makes MariaDB block the load balancer's host.
+    d = daemon(rules("tcp", {"r": (BACKEND_ADDR[4], {}, {"expect_pattern": "."})})).start()
     wait_until(lambda: "is blocked" in login(net, LB), 30, "MariaDB blocks the host", every=0.2)
     assert d.metric("l4lb_backend_health_status") == 1
     d.stop()

@@ -389,7 +389,8 @@ def test_http_2_goes_only_to_backends_that_speak_it(net, start, serve, ca, pair,
     other = (s_server(net, folder, pair, BACK, "-alpn", "http/1.1") if refuses else
              serve(tls.serving(pair, tls.echo)))
     serve(tls.serving(pair, tls.echo, alpn=["h2"]), 1)
-    d = start(count=2, tls={"enabled": True, "alpn": ["h2", "http/1.1"], **pair.config()})
+    d = start(count=2, tls={"enabled": True, "alpn": ["h2", "http/1.1"], **pair.config()},
+              passive_health={"failures": 1})
     context = tls.client_context(ca.cert, alpn=["h2"])
     for _ in range(4):
         with tls.connect(net, AT, context) as c:
@@ -397,6 +398,7 @@ def test_http_2_goes_only_to_backends_that_speak_it(net, start, serve, ca, pair,
     flows = d.wait_flows(4)
     assert all(f["backend"].endswith(str(BACK + 1)) for f in flows), flows
     assert "2" in {f["tries"] for f in flows}, flows
+    assert not d.count_log("is ejected")  # it still serves the clients of HTTP/1.1
     if refuses:
         other.kill()
     d.stop()
@@ -408,6 +410,26 @@ def test_backends_without_alpn_serve_other_protocols(net, start, serve, ca, pair
     for protocol in ("imap", "http/1.1"):
         with tls.connect(net, AT, tls.client_context(ca.cert, alpn=[protocol])) as c:
             ping(c)
+    d.stop()
+
+
+@pytest.mark.parametrize("fault", ["client", "certificate"])
+def test_behind_a_proxy_header_one_client_ejects_only_a_bad_certificate(net, start, serve, ca, pair,
+                                                                        fault):
+    def after_header(kind):
+        def read(conn, stop):
+            while conn.recv(1) not in (b"\n", b""):
+                pass
+            kind(conn, stop)
+        return read
+    serve(after_header(backends.resets if fault == "client" else
+                       tls.serving(ca.issue("other.example"), tls.echo)))
+    serve(after_header(tls.serving(pair, tls.echo)), 1)
+    d = start(count=2, proxy_protocol="v1", passive_health={"failures": 2, "eject_ms": 60000})
+    for _ in range(8):
+        with net.connect(*AT) as c:
+            ping(c)
+    wait_status(d, 2 if fault == "client" else 1, 5)
     d.stop()
 
 

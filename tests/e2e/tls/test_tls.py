@@ -149,6 +149,16 @@ def test_an_optional_certificate_may_be_missing_but_not_wrong(net, start, echo, 
     d.stop()
 
 
+@pytest.mark.parametrize("kind", ["p521", "ed25519", "rsa"])
+def test_client_certificates_of_every_usual_kind_work_with_tls_1_2(net, start, echo, ca, kind):
+    d = start({"client_ca": str(ca.cert)})
+    context = tls.client_context(ca.cert, cert=ca.issue(cn="device", kind=kind, usage="clientAuth"),
+                                 version=ssl.TLSVersion.TLSv1_2)
+    with tls.connect(net, AT, context) as c:
+        ping(c)
+    d.stop()
+
+
 @pytest.mark.parametrize("revocations", [False, True])
 def test_the_authority_that_issued_a_client_certificate_is_enough(net, start, echo, ca,
                                                                   revocations):

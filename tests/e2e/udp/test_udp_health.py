@@ -93,6 +93,32 @@ def test_one_dns_check_serves_rules_of_both_protocols(udp, every_error, tmp_path
 
 
 @one_path
+@pytest.mark.parametrize("protocol", ["udp", "tcp"])
+def test_a_resolver_without_uplink_is_down_only_while_another_has_one(udp, tmp_path, protocol):
+    def resolver(number, *options):
+        process = udp.net.start(BACKEND, f"dnsmasq{number}", [
+            "dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--no-resolv", "--no-hosts",
+            "--pid-file=", "--log-facility=-", f"--port={BACK + number}", *options], tmp_path)
+        stack.callback(process.kill)
+        wait_until(lambda: "started" in process.stderr, 20, lambda: process.stderr)
+        return process
+
+    uplink = "chain c { type filter hook input priority 0; th dport 5300 drop; }"
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(udp.net.nft(BACKEND, uplink))
+        cut_off, whole = resolver(0, "-S", "127.0.0.1#5300"), resolver(1, "--local=/#/")
+        d = udp.start(udp.rule(back=(0, 1), protocol=protocol,
+                               health_check={**CHECK, "protocol": "dns", "timeout_ms": 1000}))
+        wait_cause(udp, "no answer about the root zone")
+        wait_up(udp, 1)
+        whole.kill()
+        wait_until(lambda: d.count_log("no other backend does better"), 20, lambda: d.log)
+        udp.wait_metric("l4lb_backend_health_status", 1, backend=udp.backend(0))
+        cut_off.signal(signal.SIGSTOP)
+        wait_up(udp, 0)
+
+
+@one_path
 @both_families
 def test_a_backend_gets_flows_while_it_answers_as_expected(udp, family):
     state = [b"up"]

@@ -86,7 +86,8 @@ enum lb_verdict lb_answer_expire(struct lb_answer *a)
 	if (verdict != LB_VERDICT_MORE)
 		return verdict;
 	a->strange = a->late = true;
-	return lb_answer_bad(a, "no answer in %llu ms", (unsigned long long)a->config->timeout_ms);
+	return lb_answer_bad(a, "no answer%s in %llu ms", a->awaited ?: "",
+			     (unsigned long long)a->config->timeout_ms);
 }
 
 void lb_answer_goodbye(struct lb_answer *a)

@@ -22,9 +22,10 @@ enum lb_verdict { LB_VERDICT_MORE, LB_VERDICT_GOOD, LB_VERDICT_BAD };
 
 /* What a conversation knows of the checks before it. All zero: it is an ordinary one. */
 struct lb_check_manner {
-	bool modest; /* it leaves out what the server has denied: see lb_answer.denied */
-	bool proven; /* the server has let an earlier check in */
-	bool wary;   /* the last check has not passed in full, or there was none */
+	bool modest;  /* it leaves out what the server has denied: see lb_answer.denied */
+	bool proven;  /* the server has let an earlier check in */
+	bool overran; /* a query has timed out, and no check has passed since */
+	bool wary;    /* the last check has not passed in full, or there was none */
 	/* If this session is known, the conversation is no check, and only cancels its query. */
 	struct lb_login_session cancels;
 };
@@ -33,15 +34,16 @@ struct lb_check_manner {
 struct lb_answer {
 	const struct lb_health_check_config *config;
 	struct lb_check_manner manner;
-	char cause[128];   /* after LB_VERDICT_BAD: what was wrong, in a few words */
-	bool strange;      /* <cause> does not say what the backend has sent */
-	bool late;         /* <cause> says that the time is over */
-	bool starved;      /* BAD, because this host has no memory: the check does not count */
-	bool pauses;       /* BAD, because the backend asks for a pause: see health.h */
-	bool impaired;     /* BAD, but the backend is better than none: see LB_PROBE_IMPAIRED */
-	bool denied;       /* GOOD, but the server has denied something, and may count that */
-	bool secure;       /* the connection has TLS; set by the caller */
-	char warning[320]; /* after LB_VERDICT_GOOD: what the operator should know, if anything */
+	char cause[128];     /* after LB_VERDICT_BAD: what was wrong, in a few words */
+	const char *awaited; /* follows "no answer" in a cause; may be NULL */
+	bool strange;        /* <cause> does not say what the backend has sent */
+	bool late;           /* <cause> says that the time is over */
+	bool starved;        /* BAD, because this host has no memory: the check does not count */
+	bool pauses;         /* BAD, because the backend asks for a pause: see health.h */
+	bool impaired;       /* BAD, but the backend is better than none: see LB_PROBE_IMPAIRED */
+	bool denied;         /* GOOD, but the server has denied something, and may count that */
+	bool secure;         /* the connection has TLS; set by the caller */
+	char warning[320];   /* after LB_VERDICT_GOOD: what the operator should know, if anything */
 	/*
 	 * For protocols that begin TLS in their own way. The caller sets <wants_tls> until the
 	 * handshake is complete. The protocol sets <start_tls> when the handshake is to follow its

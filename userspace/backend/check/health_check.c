@@ -48,8 +48,8 @@ struct lb_health_check {
 	uint64_t passed_ns; /* when the last check that has ended began; 0: it failed */
 	uint64_t asked_ms;  /* when the last check ended */
 	struct {
-		bool sound;  /* see lb_health_check_is_sound() */
-		bool proven; /* see lb_check_manner */
+		bool sound;           /* see lb_health_check_is_sound() */
+		bool proven, overran; /* see lb_check_manner */
 		struct lb_denials denials;
 		uint64_t
 			warning; /* hash of the warning that the log has, and that holds; 0: none */
@@ -161,6 +161,7 @@ static void check_run(struct lb_health_check *c)
 	c->probe.manner = (struct lb_check_manner){
 		.modest = lb_loop_now_ms(loop) < c->learnt.denials.until_ms,
 		.proven = c->learnt.proven,
+		.overran = c->learnt.overran,
 		.wary = !c->learnt.sound,
 	};
 	lb_timer_start(loop, &c->timer, LB_CHECK_YOUNG_MS);
@@ -325,6 +326,7 @@ static enum lb_probe_result check_learn(struct lb_health_check *c, enum lb_probe
 	struct lb_answer *a = &c->probe.answer;
 
 	c->learnt.sound = result == LB_PROBE_GOOD;
+	c->learnt.overran &= !c->learnt.sound;
 	if (c->learnt.sound && !a->manner.modest) {
 		c->learnt.proven = !a->denied;
 		lb_denials_note(&c->learnt.denials, a->denied, c->asked_ms);
@@ -363,6 +365,7 @@ static void check_on_done(struct lb_probe *p, enum lb_probe_result result, const
 	if (!c->cancels)
 		check_judge(c, result, cause);
 	c->cancels = !c->cancels && lb_probe_cancel_query(p);
+	c->learnt.overran |= c->cancels;
 	if (c->cancels)
 		return;
 	lb_check_slot_release(&h->slots, &c->slot);

@@ -69,7 +69,7 @@ enum lb_verdict lb_login_go_on(struct lb_answer *a, const struct lb_login_protoc
 {
 	const char *query = "";
 
-	if (a->login.stage == LB_LOGIN_LOGIN) {
+	if (a->login.stage < LB_LOGIN_QUERY) {
 		a->login.stage = LB_LOGIN_QUERY;
 		a->login.obstacle = NULL;
 		query = a->config->query ? a->config->query : p->default_query;
@@ -80,7 +80,8 @@ enum lb_verdict lb_login_go_on(struct lb_answer *a, const struct lb_login_protoc
 	}
 	if (!*query || *a->tls_fault)
 		return login_judge_role(a);
-	a->bytes = 0;
+	a->bytes = a->seen_count = 0;
+	a->awaited = " to the query";
 	p->say_query(a, query, strnlen(query, LB_CHECK_QUERY_MAX));
 	return LB_VERDICT_MORE;
 }

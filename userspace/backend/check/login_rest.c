@@ -35,7 +35,7 @@ struct lb_login_rest *lb_login_rest_new(const struct lb_answer *a)
 	};
 	r->answer = *a;
 	r->answer.config = &r->config;
-	r->answer.wants_tls = false;
+	r->answer.wants_tls = r->answer.manner.overran = false;
 	/* The rest verifies no certificate, so it sends no password that was meant for TLS. */
 	if (a->wants_tls)
 		snprintf(r->answer.tls_fault, sizeof(r->answer.tls_fault), "not verified");

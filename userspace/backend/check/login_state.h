@@ -14,6 +14,7 @@
 enum lb_login_stage {
 	LB_LOGIN_START, /* the first exchange, which may lead to TLS */
 	LB_LOGIN_LOGIN, /* the end of the login */
+	LB_LOGIN_SETUP, /* the result of a statement of the protocol's own, before `query` */
 	LB_LOGIN_QUERY, /* the result of `query` */
 	LB_LOGIN_ROLE,  /* the result of the query for the role */
 };

@@ -87,7 +87,7 @@ static void mysql_say_query(struct lb_answer *a, const char *query, size_t len)
 	lb_answer_say(a, query, len);
 }
 
-/* An account needs no privilege to end its own queries. */
+/* An account needs no privilege for this, unless a procedure runs with the rights of another. */
 static void mysql_say_cancel(struct lb_answer *a)
 {
 	char query[32];
@@ -96,6 +96,23 @@ static void mysql_say_cancel(struct lb_answer *a)
 	memcpy(&id, a->manner.cancels.key, sizeof(id));
 	mysql_say_query(a, query,
 			(size_t)snprintf(query, sizeof(query), "KILL QUERY %u", le32toh(id)));
+}
+
+/*
+ * Lets the server end the next query by itself, in case it cannot be cancelled. Each server skips
+ * the comment that is for the other. A proxy may log what it does not know, so this is no routine.
+ */
+static void mysql_say_limits(struct lb_answer *a)
+{
+	unsigned long long s = a->config->timeout_ms / 1000 + 1;
+	char query[200];
+
+	mysql_say_query(a, query,
+			(size_t)snprintf(query, sizeof(query),
+					 "SET lock_wait_timeout=%llu, innodb_lock_wait_timeout=%llu"
+					 " /*M!100101 , max_statement_time=%llu */"
+					 " /*!50708 , max_execution_time=%llu000 */",
+					 s, s, s, s));
 }
 
 static void mysql_say_goodbye(struct lb_answer *a)
@@ -261,12 +278,15 @@ static bool mysql_announces_more(const uint8_t *body, size_t len)
 /* The login, or a result, is complete. */
 static enum lb_verdict mysql_go_on(struct lb_answer *a)
 {
-	if (!a->manner.cancels.known)
-		return lb_login_go_on(a, &mysql_protocol);
-	if (a->login.stage == LB_LOGIN_QUERY)
-		return LB_VERDICT_GOOD;
-	a->login.stage = LB_LOGIN_QUERY;
-	mysql_say_cancel(a);
+	bool cancels = a->manner.cancels.known;
+
+	if (a->login.stage != LB_LOGIN_LOGIN || (!cancels && !a->manner.overran))
+		return cancels ? LB_VERDICT_GOOD : lb_login_go_on(a, &mysql_protocol);
+	a->login.stage = LB_LOGIN_SETUP;
+	if (cancels)
+		mysql_say_cancel(a);
+	else
+		mysql_say_limits(a);
 	return LB_VERDICT_MORE;
 }
 
@@ -302,7 +322,8 @@ static enum lb_verdict mysql_judge(struct lb_answer *a, const char *body, size_t
 	if (!len)
 		return lb_answer_strange(a, STRANGE);
 	if (kind == MYSQL_ERROR)
-		return mysql_judge_error(a, body, len);
+		return a->login.stage == LB_LOGIN_SETUP ? mysql_go_on(a)
+							: mysql_judge_error(a, body, len);
 	if (a->login.stage > LB_LOGIN_LOGIN)
 		return mysql_judge_result(a, body, len);
 	if (a->login.stage == LB_LOGIN_START && !number && kind == MYSQL_HELLO)

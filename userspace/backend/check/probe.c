@@ -610,7 +610,7 @@ bool lb_probe_cancel_query(struct lb_probe *p)
 {
 	const struct lb_answer *a = &p->answer;
 
-	if (!a->late || a->login.stage <= LB_LOGIN_LOGIN || !a->login.session.known)
+	if (!a->late || a->login.stage < LB_LOGIN_QUERY || !a->login.session.known)
 		return false;
 	probe_start_in(p, (struct lb_check_manner){.cancels = a->login.session});
 	return true;

@@ -292,9 +292,18 @@ static enum lb_verdict redis_feed(struct lb_answer *a, const char *bytes, size_t
 	return verdict;
 }
 
+/* A write that waits, as during CLIENT PAUSE or FAILOVER, is not refused. Clients can wait too. */
+static enum lb_verdict redis_end(struct lb_answer *a, bool closed)
+{
+	if (closed || a->stage != REDIS_SET)
+		return LB_VERDICT_MORE;
+	return lb_answer_impaired(a, "the primary lets writes wait");
+}
+
 const struct lb_check_ops lb_check_redis = {
 	.begin = redis_begin,
 	.feed = redis_feed,
+	.end = redis_end,
 	.goodbye = redis_on_goodbye,
 	.server_closes = true, /* after QUIT */
 };

@@ -60,8 +60,11 @@ void lb_stalled_check(struct lb_flow_env *env)
 			continue;
 		s->stalled = true;
 		lb_causes_flow_failed(s->backend, "data was not acknowledged");
+		/* A firewall may drop just this client, but a dead host must not need several. */
 		lb_rule_failed(s->served_by, s->backend, LB_FAILURE_STALLED,
 			       lb_client_hash(&s->client));
+		lb_rule_failed(s->served_by, s->backend, LB_FAILURE_STALLED,
+			       LB_FAILURE_UNCONFIRMED);
 	}
 }
 

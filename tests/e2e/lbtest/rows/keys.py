@@ -584,7 +584,7 @@ row(backends=[A, B], first=answers(A=b"PONG full", B=b"PONG up"), health_check={
     {"send": "PI"}, {"send_hex": "4e 47", "expect": "PO"}, {"expect_hex": "50"},
     {"expect_contains": "NG", "expect_lacks": "full", "expect_pattern": "G ."}]})(only_b, "steps")
 row(backends=[A, B], first=answers(A=b"+OK\r\n+PONG\r\n$12\r\nrole:slave\r\n\r\n",
-                                   B=b"+OK\r\n+PONG\r\n$13\r\nrole:master\r\n\r\n"),
+                                   B=b"+OK\r\n+PONG\r\n$13\r\nrole:master\r\n\r\n$-1\r\n"),
     health_check={**CHECK, "protocol": "redis", "role": "primary",
                   "password_file": str(ROOT / "tests/config/password.txt")})(only_b, "redis_check")
 

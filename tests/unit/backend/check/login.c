@@ -280,6 +280,12 @@ static void another_connection_cancels_the_query_of_a_session(void **state)
 	SAID(&a, MYSQL_OK, "\x0d\0\0\0\x03KILL QUERY 7");
 	SAID(&a, MYSQL_DONE, "\x01\0\0\0\x01");
 
+	/* A server that knows no time limits gets the query all the same. */
+	lb_answer_init_in(&a, &mysql_query, (struct lb_check_manner){.overran = true});
+	(void)lb_answer_feed(&a, MYSQL_LOGIN, sizeof(MYSQL_LOGIN) - 1);
+	assert_non_null(memmem(a.reply, a.reply_len, "SET lock_wait_timeout=1,", 24));
+	SAID(&a, MYSQL_REFUSED, "\x09\0\0\0\x03SELECT 1");
+
 	lb_answer_init(&a, &pgsql_query);
 	(void)lb_answer_feed(&a, NULL, 0);
 	SAID(&a, PGSQL_IN "K\0\0\0\14pid.key.", "");
