@@ -81,3 +81,16 @@ def test_a_banned_udp_client_ejects_nothing(net, daemon):
             tell_from(CLIENT_ADDR[4])
         assert [server.recv(9) for server in servers] == [b"hello"] * 2
         assert not d.count_log("is ejected"), d.log
+
+
+def test_a_banned_client_does_not_move_all_clients_to_another_backend(net, daemon):
+    rule = kept_rule(backends=BACKENDS, health_check={"interval_ms": 100}, acceleration="relay",
+                     sticky={"ttl_ms": "1h", "ipv4_prefix": 0, "ipv6_prefix": 0},
+                     timeouts={"connect_ms": 1000})
+    with contextlib.closing(Backend(net, PORT, tell)) as first, \
+            contextlib.closing(Backend(net, PORT + 1, tell)) as second, \
+            ban(net, f"tcp dport {PORT} reject with tcp reset"), daemon({"rules": [rule]}) as d:
+        assert is_served(net) and not is_served(net, BANNED[0]) and is_served(net)
+        assert {f["backend"] for f in d.wait_flows(3) if f["reason"] == "done"} == {BACKENDS[0]}
+        first.close()
+        wait_until(lambda: is_served(net) and second.connections, 20, "checks move the clients")

@@ -130,33 +130,43 @@ def test_a_redis_that_refuses_the_password_passes_only_if_no_other_does(daemon, 
         wait_status(d, 2, 20)
 
 
-@pytest.mark.parametrize(("refusal", "undo", "cause"), [
-    ("config set min-replicas-to-write 2", "config set min-replicas-to-write 1", "-NOREPLICAS"),
-    ("config set maxmemory 1", "config set maxmemory 0", "-OOM")], ids=["replicas", "oom"])
-def test_a_redis_primary_that_refuses_writes_gets_no_writers(net, daemon, redis, refusal, undo,
-                                                             cause):
+def test_a_fault_of_all_backends_takes_none_down_between_two_checks(daemon, redis):
+    asks = [redis(BACK + i, f"requirepass {SECRET}") for i in range(2)]
+    c = config((BACK, {**REDIS, "password": SECRET}))
+    c["rules"][0]["backends"].append({"addr": f"{HOST}:{BACK + 1}", "check": {"interval_ms": "1h"}})
+    with daemon(c) as d:
+        wait_status(d, 2, 20)
+        for ask in reversed(asks):
+            ask("-a", SECRET, "config", "set", "requirepass", "new")
+        wait_until(lambda: d.count_log("no other backend does better") == 2, 20, lambda: d.log)
+        assert not d.count_log("is down"), d.log
+
+
+def test_a_redis_primary_with_too_few_replicas_gets_no_writers(daemon, redis):
     ask = redis(BACK, "repl-diskless-sync-delay 0", "min-replicas-to-write 1")
     redis(BACK + 1, f"replicaof 127.0.0.1 {BACK}")
-    c = config((BACK, PRIMARY))
-    c["rules"][0]["on_down"] = "reset"
-    with daemon(c) as d:
+    with daemon(config((BACK, PRIMARY))) as d:
         wait_status(d, 1, 30)
-        with net.connect(LB_ADDR[4], LISTEN) as client:
-            ask(*refusal.split())
-            wait_verdict(d, 0, cause)
-            if cause == "-OOM":  # this client could free memory
-                client.sendall(b"DEL k\r\n")
-                assert client.recv(9) == b":0\r\n"
-        ask(*undo.split())
-        wait_status(d, 1, 20)
+        ask("config", "set", "min-replicas-to-write", 2)
+        wait_verdict(d, 0, "-NOREPLICAS")
     assert "rdb_changes_since_last_save:0" in ask("info", "persistence")
 
 
-def test_a_redis_primary_that_lets_writes_wait_keeps_its_clients(daemon, redis):
-    redis(BACK)("client", "pause", 60000, "write")
-    with daemon(config((BACK, {**PRIMARY, "timeout_ms": 1500}))) as d:
-        wait_until(lambda: d.count_log("does better: the primary lets writes wait"), 20, "a warning")
-        wait_status(d, 1, 5)
+@pytest.mark.parametrize(("command", "cause"), [
+    ("config set maxmemory 1", "-OOM"), ("client pause 600000 write", "lets writes wait")],
+    ids=["oom", "pause"])
+def test_a_redis_primary_that_is_full_or_paused_serves_only_as_the_last(daemon, redis, command,
+                                                                        cause):
+    first, second = redis(BACK), redis(BACK + 1)
+    c = config((BACK, {**PRIMARY, "timeout_ms": 1500}))
+    c["rules"][0]["backends"].append(f"{HOST}:{BACK + 1}")
+    with daemon(c) as d:
+        wait_status(d, 2, 20)
+        first(*command.split())
+        wait_verdict(d, 0, cause)
+        second("shutdown", "nosave")
+        wait_until(lambda: d.count_log(f"no other backend does better: .*{cause}"), 20, "a warning")
+        wait_status(d, 1, 20, backend=f"{HOST}:{BACK}")
 
 
 def test_a_redis_user_who_may_not_write_tries_it_once(daemon, redis):

@@ -75,6 +75,40 @@ def test_postgresql_and_pgbouncer_keep_no_query_that_has_timed_out(net, spawn, d
             wait_status(d, 3, 30)
 
 
+def test_checks_fill_no_paused_pgbouncer_and_notice_its_return(net, spawn, daemon):
+    def ask(port, user, database, sql):
+        return run(*net.inside(BACKEND), "psql", "-XAt", "-h", "127.0.0.1", "-p", port, "-U", user,
+                   database, *(f"-c{x}" for x in sql)).stdout
+
+    with databases.postgres(spawn, listen_addresses="*", port=BACK + 1), \
+            databases.pgbouncer(spawn, BACK, BACK + 1, admin_users="app"):
+        ask(BACK + 1, "tester", "postgres", ["create user app", "create database app"])
+        with daemon(config({"protocol": "pgsql", "user": "app", "role": "primary"})) as d:
+            wait_status(d, 1, 30)
+            ask(BACK, "app", "pgbouncer", ["pause app"])
+            wait_more(d, "l4lb_backend_health_check_failures_total", 300)
+            assert 0 < ask(BACK, "app", "pgbouncer", ["show clients"]).count("|waiting|") < 8
+            ask(BACK, "app", "pgbouncer", ["resume app"])
+            wait_status(d, 1, 10)
+
+
+def test_a_changed_password_takes_down_only_checks_with_a_role(net, spawn, daemon):
+    def ask(sql):
+        run(*net.inside(BACKEND), "psql", "-h", "127.0.0.1", "-p", BACK, "-U", "tester", "postgres",
+            "-c", sql)
+
+    check = {"protocol": "pgsql", "user": "app", "database": "postgres", "password": "old"}
+    with databases.postgres(spawn, "host all app all scram-sha-256\nhost all all all trust\n",
+                            listen_addresses="*", port=BACK):
+        ask("create user app password 'old'")
+        with daemon(config(check, {**check, "role": "primary"})) as d:
+            wait_status(d, 2, 30)
+            ask("alter user app password 'new'")
+            wait_until(lambda: d.count_log("r0: .* does better: error 28P01"), 30, lambda: d.log)
+            wait_status(d, 0, 30, rule="r1")
+            assert not d.count_log("r0: .* is down"), d.log
+
+
 CLIENT = ["mariadb", "--no-defaults", "-h", "127.0.0.1", "-P", BACK, "-u", "tester", "-Ne"]
 
 

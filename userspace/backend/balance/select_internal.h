@@ -42,6 +42,7 @@ struct select_sticky {
 	 * serve.
 	 */
 	bool one_writer;
+	bool is_checked; /* the rule has health checks */
 };
 
 struct lb_select {

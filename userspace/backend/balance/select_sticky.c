@@ -19,6 +19,7 @@ void lb_select_set_sticky(struct lb_select *sel, const struct lb_rule_config *ru
 		.shared = rule->sticky.table != NULL,
 		.keeps = !resets,
 		.leaves_backups = rule->on_up == LB_ON_UP_RESET_BACKUPS,
+		.is_checked = rule->health_check.enabled,
 		.one_writer =
 			lb_sticky_joins_all(&rule->sticky) && resets && rule->health_check.enabled,
 	};
@@ -97,10 +98,18 @@ bool lb_select_sticky_is_elsewhere(const struct lb_select *sel, const struct lb_
 	return own && lb_sticky_identity(table, own) != lb_sticky_identity(table, b);
 }
 
-static bool select_sticky_ties(const struct lb_select *sel, const struct lb_backend *b)
+/*
+ * Whether only health checks move <c> off <b>. Where all clients are one, <b> may have refused just
+ * the address of this one.
+ */
+static bool select_sticky_ties(const struct lb_select *sel, const struct lb_sticky_client *c,
+			       const struct lb_backend *b)
 {
-	return sel->sticky.one_writer && lb_backend_is_eligible(b) && b->config->check.enabled &&
-	       lb_backend_active(b);
+	if (!lb_backend_is_eligible(b) || !b->config->check.enabled)
+		return false;
+	return (sel->sticky.one_writer && lb_backend_active(b)) ||
+	       (sel->sticky.is_checked && lb_sticky_is_one_client(c->table) &&
+		lb_backend_keeps_clients(b));
 }
 
 /*
@@ -129,7 +138,7 @@ bool lb_select_sticky_is_tied(const struct lb_select *sel, const struct lb_selec
 		return false;
 	if (!select_is_reachable(own, ask))
 		return select_sticky_ties_address(sel, own, ask);
-	return ask->tried_count && select_sticky_ties(sel, own);
+	return ask->tried_count && select_sticky_ties(sel, ask->sticky, own);
 }
 
 void lb_select_sticky_failed(struct lb_select *sel, struct lb_sticky_client *c, uint64_t id,
@@ -138,7 +147,7 @@ void lb_select_sticky_failed(struct lb_select *sel, struct lb_sticky_client *c, 
 	select_lock(sel);
 	for (uint32_t i = 0; i < sel->pool->count; i++)
 		if (sel->pool->backends[i]->id == id &&
-		    !select_sticky_ties(sel, sel->pool->backends[i]))
+		    !select_sticky_ties(sel, c, sel->pool->backends[i]))
 			lb_sticky_failed(c, lb_sticky_identity(c->table, sel->pool->backends[i]),
 					 forgets);
 	select_unlock(sel);

@@ -25,7 +25,8 @@ struct lb_check_manner {
 	bool modest;  /* it leaves out what the server has denied: see lb_answer.denied */
 	bool proven;  /* the server has let an earlier check in */
 	bool overran; /* a query has timed out, and no check has passed since */
-	bool wary;    /* the last check has not passed in full, or there was none */
+	bool holds;   /* it only connects, because the server is still busy with an earlier check */
+	bool aside;   /* it asks only lb_answer.aside, after a connection without an answer */
 	/* If this session is known, the conversation is no check, and only cancels its query. */
 	struct lb_login_session cancels;
 };
@@ -43,7 +44,7 @@ struct lb_answer {
 	bool impaired;       /* BAD, but the backend is better than none: see LB_PROBE_IMPAIRED */
 	bool denied;         /* GOOD, but the server has denied something, and may count that */
 	bool secure;         /* the connection has TLS; set by the caller */
-	char warning[320];   /* after LB_VERDICT_GOOD: what the operator should know, if anything */
+	char warning[384];   /* after LB_VERDICT_GOOD: what the operator should know, if anything */
 	/*
 	 * For protocols that begin TLS in their own way. The caller sets <wants_tls> until the
 	 * handshake is complete. The protocol sets <start_tls> when the handshake is to follow its
@@ -59,7 +60,7 @@ struct lb_answer {
 	 */
 	char reply[LB_CHECK_TURN_MAX];
 	size_t reply_len;
-	char aside[32]; /* another datagram, for a backend that leaves the first one unanswered */
+	char aside[32]; /* another question, for a backend that leaves the first one unanswered */
 	size_t aside_len;
 	char seen[LB_ANSWER_SEEN_MAX]; /* the first bytes of the answer */
 	size_t seen_count;             /* a protocol sets it to 0 when another answer begins */
@@ -105,8 +106,9 @@ struct lb_check_ops {
 	enum lb_verdict (*end)(struct lb_answer *a, bool closed);
 	/* Says the protocol's goodbye, unless it has been said. May be NULL. */
 	void (*goodbye)(struct lb_answer *a);
-	const char *alpn;       /* what a check over TLS offers; NULL: nothing */
-	bool server_closes;     /* after a good answer, the check lets the backend close first */
+	const char *alpn;   /* what a check over TLS offers; NULL: nothing */
+	bool server_closes; /* after a good answer, the check lets the backend close first */
+	bool piles_up;      /* a check that has timed out may keep a scarce slot of the server */
 	bool needs_whole_login; /* see login_rest.h */
 };
 

@@ -7,11 +7,11 @@
  * A resolver needs its uplink for the default question, but not for its own zones. If it fails that
  * question, it is only impaired. Some then send no answer at all, so a second question tells them
  * from dead ones: `id.server` (RFC 4892), which a server answers or refuses by itself. By datagram
- * it goes with the repetition. Over TCP it must come first, because servers may answer in order. So
- * only a wary check asks it there.
+ * it goes with the repetition. Over TCP it needs a connection of its own, because servers may answer
+ * in order.
  *
- * a->number is the id, and a->stage is 1 after an answer to the second question. Over TCP,
- * a->message collects the length and the beginning of an answer.
+ * a->number is the id, and a->stage is 1 after a datagram that answers the second question. Over
+ * TCP, a->message collects the length and the beginning of the answer.
  */
 #include <ctype.h>
 #include <sys/param.h>
@@ -37,6 +37,7 @@
 
 /* The second question, after its id: the header, the name, the type TXT and the class CH. */
 #define SECOND_QUESTION "\0\0\0\1\0\0\0\0\0\0\2id\6server\0\0\x10\0\3"
+#define ONLY_SECOND     "no answer about the root zone"
 
 static bool dns_is_default(const struct lb_health_check_config *config)
 {
@@ -50,16 +51,17 @@ static uint32_t dns_second_id(const struct lb_answer *a)
 
 static void dns_prepare_second(struct lb_answer *a)
 {
-	uint8_t length[LENGTH_BYTES];
-
 	lb_be_put((uint8_t *)a->aside, dns_second_id(a), 2);
 	memcpy(a->aside + 2, SECOND_QUESTION, sizeof(SECOND_QUESTION) - 1);
 	a->aside_len = 2 + sizeof(SECOND_QUESTION) - 1;
-	if (a->config->by_datagram)
-		return;
-	lb_be_put(length, a->aside_len, sizeof(length));
-	lb_answer_say(a, length, sizeof(length));
-	lb_answer_say(a, a->aside, a->aside_len);
+}
+
+static void dns_say_length(struct lb_answer *a, size_t size)
+{
+	const uint8_t length[LENGTH_BYTES] = {(uint8_t)(size >> 8), (uint8_t)size};
+
+	if (!a->config->by_datagram)
+		lb_answer_say(a, length, sizeof(length));
 }
 
 /* Writes the question of the check, and returns its size. The configuration has a sound name. */
@@ -83,17 +85,20 @@ static size_t dns_write_question(const struct lb_health_check_config *config,
 static void dns_begin(struct lb_answer *a)
 {
 	uint8_t header[HEADER_BYTES] = {[2] = WANTS_RECURSION, [5] = 1}, question[QUESTION_MAX];
-	size_t size = dns_write_question(a->config, question), all = sizeof(header) + size;
-	const uint8_t length[LENGTH_BYTES] = {(uint8_t)(all >> 8), (uint8_t)all};
+	size_t size = dns_write_question(a->config, question);
 
 	/* This fails only before the kernel has a seed. Each check has another port as well. */
 	if (getrandom(header, 2, GRND_NONBLOCK) < 0)
 		header[0] = 1;
 	a->number = (uint32_t)lb_be_get(header, 2);
-	if (dns_is_default(a->config) && (a->config->by_datagram || a->manner.wary))
+	if (dns_is_default(a->config))
 		dns_prepare_second(a);
-	if (!a->config->by_datagram)
-		lb_answer_say(a, length, sizeof(length));
+	if (a->manner.aside) {
+		dns_say_length(a, a->aside_len);
+		lb_answer_say(a, a->aside, a->aside_len);
+		return;
+	}
+	dns_say_length(a, sizeof(header) + size);
 	lb_answer_say(a, header, sizeof(header));
 	lb_answer_say(a, question, size);
 }
@@ -133,10 +138,8 @@ static enum lb_verdict dns_judge(struct lb_answer *a, const uint8_t *message, si
 
 	if (n < HEADER_BYTES || (message[2] & (IS_ANSWER | OPCODE)) != IS_ANSWER)
 		return lb_answer_strange(a, "the answer is not that of DNS");
-	if (a->aside_len && !a->stage && lb_be_get(message, 2) == dns_second_id(a)) {
-		a->stage = 1;
-		return LB_VERDICT_MORE;
-	}
+	if (a->manner.aside && lb_be_get(message, 2) == dns_second_id(a))
+		return lb_answer_impaired(a, ONLY_SECOND);
 	rcode = (enum lb_dns_rcode)(message[3] & RCODE);
 	/* A server that has not read the question sends only a header. */
 	is_bare_error = !lb_be_get(message + 4, 2) && rcode && rcode != LB_DNS_NXDOMAIN;
@@ -156,46 +159,33 @@ static enum lb_verdict dns_take(struct lb_answer *a, const char *datagram, size_
 {
 	const uint8_t *message = (const uint8_t *)datagram;
 
-	if (n >= HEADER_BYTES && lb_be_get(message, 2) != a->number &&
-	    (!a->aside_len || a->stage || lb_be_get(message, 2) != dns_second_id(a)))
-		return LB_VERDICT_MORE;
-	return dns_judge(a, message, n);
-}
-
-static enum lb_verdict dns_feed_byte(struct lb_answer *a, char c)
-{
-	const uint8_t *kept = (const uint8_t *)a->message;
-	enum lb_verdict verdict = LB_VERDICT_MORE;
-	size_t size, needed;
-
-	if (a->at < sizeof(a->message))
-		a->message[a->at] = c;
-	if (++a->at < LENGTH_BYTES)
-		return LB_VERDICT_MORE;
-	size = lb_be_get(kept, LENGTH_BYTES);
-	needed = MIN(size, HEADER_BYTES + QUESTION_MAX);
-	if (a->at == LENGTH_BYTES + needed)
-		verdict = dns_judge(a, kept + LENGTH_BYTES, needed);
-	if (a->at == LENGTH_BYTES + size)
-		a->at = 0;
-	return verdict;
+	if (n < HEADER_BYTES || lb_be_get(message, 2) == a->number)
+		return dns_judge(a, message, n);
+	if (a->aside_len && lb_be_get(message, 2) == dns_second_id(a) && message[2] & IS_ANSWER)
+		a->stage = 1;
+	return LB_VERDICT_MORE;
 }
 
 static enum lb_verdict dns_feed(struct lb_answer *a, const char *bytes, size_t n)
 {
-	enum lb_verdict verdict = LB_VERDICT_MORE;
+	const uint8_t *kept = (const uint8_t *)a->message;
+	size_t needed;
 
-	for (size_t i = 0; i < n && verdict == LB_VERDICT_MORE; i++)
-		verdict = dns_feed_byte(a, bytes[i]);
-	return verdict;
+	n = MIN(n, sizeof(a->message) - a->at);
+	if (n)
+		memcpy(a->message + a->at, bytes, n);
+	a->at += (uint32_t)n;
+	if (a->at < LENGTH_BYTES)
+		return LB_VERDICT_MORE;
+	needed = MIN(lb_be_get(kept, 2), HEADER_BYTES + QUESTION_MAX);
+	if (a->at < LENGTH_BYTES + needed)
+		return LB_VERDICT_MORE;
+	return dns_judge(a, kept + LENGTH_BYTES, needed);
 }
 
 static enum lb_verdict dns_end(struct lb_answer *a, bool closed)
 {
-	if (!a->stage)
-		return LB_VERDICT_MORE;
-	/* The server may take only one question on each connection. */
-	return closed ? LB_VERDICT_GOOD : lb_answer_impaired(a, "no answer about the root zone");
+	return a->stage ? lb_answer_impaired(a, ONLY_SECOND) : LB_VERDICT_MORE;
 }
 
 const struct lb_check_ops lb_check_dns = {
@@ -203,4 +193,5 @@ const struct lb_check_ops lb_check_dns = {
 	.feed = dns_feed,
 	.take = dns_take,
 	.end = dns_end,
+	.piles_up = true, /* dnsmasq has 20 processes for TCP */
 };

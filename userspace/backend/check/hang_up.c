@@ -3,6 +3,7 @@
 #include "backend/check/hang_up.h"
 
 #include <errno.h>
+#include <netinet/tcp.h>
 #include <poll.h>
 #include <stdlib.h>
 #include <sys/param.h>
@@ -35,6 +36,7 @@ struct hang_up {
 	struct lb_watch watch;
 	struct lb_timer timer;
 	struct lb_task release;
+	uint64_t number;
 	uint64_t stop_ms; /* a daemon that stops waits until then */
 	size_t bytes;     /* read so far */
 	bool shut;        /* FIN is sent */
@@ -190,25 +192,52 @@ static void hang_up_on_time(struct lb_timer *t)
 	lb_timer_start(h->set->loop, t, REST_MS - MOMENT_MS);
 }
 
-/* Returns the hang-up to cut short. A login or query that is left unfinished does the most harm. */
+/*
+ * Returns the hang-up to cut short for the sake of the newest. A login or query that is left
+ * unfinished does the most harm.
+ */
 static struct hang_up *hang_up_find_spare(struct lb_hang_ups *set)
 {
-	lb_list_for_each (node, &set->all)
+	for (struct lb_list *node = set->all.next; node != set->all.prev; node = node->next)
 		if (!hang_up_of(node)->c.login)
 			return hang_up_of(node);
 	return hang_up_of(set->all.next);
 }
 
-void lb_hang_up(struct lb_hang_ups *set, const struct lb_check_connection *c)
+/* Returns how long the backend may take. Keepalives find out if another host has its address. */
+static uint64_t hang_up_prepare_wait(const struct lb_check_connection *c)
 {
+	static const int on = 1, seconds = 2, tries = 3;
+
+	if (!c->is_watched)
+		return c->server_closes ? MOMENT_MS : REST_MS;
+	(void)setsockopt(c->fd, IPPROTO_TCP, TCP_KEEPIDLE, &seconds, sizeof(seconds));
+	(void)setsockopt(c->fd, IPPROTO_TCP, TCP_KEEPINTVL, &seconds, sizeof(seconds));
+	(void)setsockopt(c->fd, IPPROTO_TCP, TCP_KEEPCNT, &tries, sizeof(tries));
+	(void)setsockopt(c->fd, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof(on));
+	return LB_HANG_UP_WATCH_MS;
+}
+
+bool lb_hang_up_goes_on(const struct lb_hang_ups *set, uint64_t number)
+{
+	for (struct lb_list *node = set->all.next; node != &set->all; node = node->next)
+		if (hang_up_of(node)->number == number)
+			return true;
+	return false;
+}
+
+uint64_t lb_hang_up(struct lb_hang_ups *set, const struct lb_check_connection *c)
+{
+	uint64_t number = ++set->numbers;
 	struct hang_up *h = calloc(1, sizeof(*h));
 
 	if (!h) {
 		lb_login_rest_free(&(struct lb_login_rest *){c->login});
 		lb_tls_context_release_ssl(c->ssl);
 		close(c->fd);
-		return;
+		return number;
 	}
+	h->number = number;
 	h->set = set;
 	h->c = *c;
 	h->c.tls = c->ssl ? lb_backend_tls_hold(c->tls) : NULL;
@@ -220,11 +249,12 @@ void lb_hang_up(struct lb_hang_ups *set, const struct lb_check_connection *c)
 	if ((!c->server_closes && !c->login && !hang_up_shut(h)) || !hang_up_drain(h) ||
 	    lb_watch_add(set->loop, &h->watch, c->fd, EPOLLIN, hang_up_on_event)) {
 		hang_up_close(h);
-		return;
+		return number;
 	}
-	lb_timer_start(set->loop, &h->timer, c->server_closes ? MOMENT_MS : REST_MS);
+	lb_timer_start(set->loop, &h->timer, hang_up_prepare_wait(c));
 	if (set->count > lb_hang_ups_most(set->backends))
 		hang_up_cut_short(hang_up_find_spare(set));
+	return number;
 }
 
 void lb_hang_ups_init(struct lb_hang_ups *set, struct lb_loop *loop)

@@ -18,6 +18,8 @@
 
 #include "loop/loop.h"
 
+#define LB_HANG_UP_WATCH_MS 120000u
+
 struct lb_login_rest;
 struct lb_backend_tls;
 struct ssl_st;
@@ -27,6 +29,7 @@ struct lb_hang_ups {
 	uint32_t backends;  /* number of checked backends; the owner keeps it up to date */
 	struct lb_list all; /* the oldest one first */
 	uint32_t count;
+	uint64_t numbers; /* that have been given out */
 };
 
 /* What a check leaves behind. */
@@ -37,15 +40,21 @@ struct lb_check_connection {
 	struct lb_login_rest *login; /* to be completed first (check/login_rest.h); may be NULL */
 	bool answered;               /* the check has not been given up before its verdict */
 	bool unheard;                /* it has been given up before the backend's first byte */
-	bool server_closes;          /* the backend gets a moment to close first */
+	bool is_watched;    /* it lasts up to LB_HANG_UP_WATCH_MS, if the host answers keepalives */
+	bool server_closes; /* the backend gets a moment to close first */
 };
 
 /* Returns how many hang-ups may be under way for so many <backends>. Each uses one descriptor. */
 uint32_t lb_hang_ups_most(uint64_t backends);
 
 void lb_hang_ups_init(struct lb_hang_ups *set, struct lb_loop *loop);
-/* Takes over c->fd, c->ssl and c->login. Without memory, it closes them at once. */
-void lb_hang_up(struct lb_hang_ups *set, const struct lb_check_connection *c);
+/*
+ * Takes over c->fd, c->ssl and c->login. Without memory, it closes them at once. Returns a number
+ * for lb_hang_up_goes_on(), never 0.
+ */
+uint64_t lb_hang_up(struct lb_hang_ups *set, const struct lb_check_connection *c);
+/* Whether the hang-up with <number> still waits for the backend. */
+bool lb_hang_up_goes_on(const struct lb_hang_ups *set, uint64_t number);
 /* Completes all hang-ups. Blocks for up to a second. The loop must not run any more. */
 void lb_hang_ups_fini(struct lb_hang_ups *set);
 

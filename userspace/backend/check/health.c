@@ -2,11 +2,7 @@
 /* See health.h. */
 #include "backend/check/health.h"
 
-#include <sys/param.h>
-
-#define MODEST_MIN_MS (15 * 60 * 1000ull)
-#define MODEST_MAX_MS (24 * 3600 * 1000ull)
-#define NEXT_MIN_MS   10u
+#define NEXT_MIN_MS 10u
 /* A longer `rise` or `fall` is meant to take long. Within one interval, it would be a flood. */
 #define HURRIED_MAX 100u
 
@@ -63,12 +59,4 @@ uint64_t lb_health_next_ms(const struct lb_health *h, const struct lb_health_che
 	if (h->up || h->paused || !config->down_interval_ms)
 		return config->interval_ms;
 	return config->down_interval_ms;
-}
-
-void lb_denials_note(struct lb_denials *d, bool denied, uint64_t now_ms)
-{
-	if (!d->until_ms)
-		d->since_ms = now_ms;
-	d->until_ms =
-		denied ? now_ms + MIN(MAX(now_ms - d->since_ms, MODEST_MIN_MS), MODEST_MAX_MS) : 0;
 }

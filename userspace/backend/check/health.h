@@ -41,16 +41,4 @@ uint64_t lb_health_fast_ms(const struct lb_health *h, const struct lb_health_che
 /* Returns the time until the next check. */
 uint64_t lb_health_next_ms(const struct lb_health *h, const struct lb_health_check_config *config);
 
-/*
- * Servers count what they deny, and some never forget. So checks are modest (answer.h) after a
- * denial: for as long as the denials have lasted, but for 15 minutes at least and a day at most.
- */
-struct lb_denials {
-	uint64_t since_ms; /* of the first one in a row */
-	uint64_t until_ms; /* checks are modest until then; 0: the last one was not denied */
-};
-
-/* Notes a check that was not modest, and has passed. */
-void lb_denials_note(struct lb_denials *d, bool denied, uint64_t now_ms);
-
 #endif

@@ -6,7 +6,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "backend/check/probe.h"
+#include "backend/check/history.h"
 #include "backend/check/slots.h"
 #include "backend/source/source.h"
 #include "base/cleanup.h"
@@ -47,14 +47,14 @@ struct lb_health_check {
 	uint64_t begun_ns;  /* when the last check began */
 	uint64_t passed_ns; /* when the last check that has ended began; 0: it failed */
 	uint64_t asked_ms;  /* when the last check ended */
+	uint64_t ended_ns;  /* when the last check that has ended began */
+	/* What the checks have found since their configuration last changed. */
 	struct {
-		bool sound;           /* see lb_health_check_is_sound() */
-		bool proven, overran; /* see lb_check_manner */
-		struct lb_denials denials;
-		uint64_t
-			warning; /* hash of the warning that the log has, and that holds; 0: none */
-		uint64_t warned_ms; /* 0: never */
-	} learnt;                   /* from the checks since their configuration last changed */
+		struct lb_check_history history;
+		uint64_t impaired_ns; /* since when it is impaired; 0: it is not */
+		uint64_t warning;     /* hash of the warning that the log has; 0: none holds */
+		uint64_t warned_ms;   /* 0: never */
+	} learnt;
 	struct lb_task release;
 };
 
@@ -153,17 +153,16 @@ static int check_build_request(struct lb_health_check *c, const char *host)
 
 static void check_run(struct lb_health_check *c)
 {
+	const struct lb_check_history *history = &c->learnt.history;
 	struct lb_loop *loop = c->all->opts.loop;
+	/* Only real checks take a backend down, so that each of them gets its whole time. */
+	bool may_hold = (!c->health.up || c->learnt.impaired_ns) && history->hold.hang_up &&
+			lb_hang_up_goes_on(&c->all->hang_ups, history->hold.hang_up);
 
 	c->doubted = false;
 	c->is_first = !c->asked_ms;
 	c->begun_ns = lb_clock_ns();
-	c->probe.manner = (struct lb_check_manner){
-		.modest = lb_loop_now_ms(loop) < c->learnt.denials.until_ms,
-		.proven = c->learnt.proven,
-		.overran = c->learnt.overran,
-		.wary = !c->learnt.sound,
-	};
+	c->probe.manner = lb_check_history_manner(history, may_hold, lb_loop_now_ms(loop));
 	lb_timer_start(loop, &c->timer, LB_CHECK_YOUNG_MS);
 	lb_probe_start(&c->probe);
 }
@@ -319,24 +318,25 @@ static void check_warn(struct lb_health_check *c, const char *warning)
 	c->all->opts.warned(c->watcher, c->backend, warning);
 }
 
-/* Notes what the next checks need to know. Returns the result that counts. */
-static enum lb_probe_result check_learn(struct lb_health_check *c, enum lb_probe_result result,
-					const char *cause)
+/*
+ * Returns what the result IMPAIRED counts as. A fault may have struck all backends at once, so only
+ * checks count that have begun since this one has found it.
+ */
+static enum lb_probe_result check_weigh_impaired(struct lb_health_check *c, const char *cause)
 {
-	struct lb_answer *a = &c->probe.answer;
-
-	c->learnt.sound = result == LB_PROBE_GOOD;
-	c->learnt.overran &= !c->learnt.sound;
-	if (c->learnt.sound && !a->manner.modest) {
-		c->learnt.proven = !a->denied;
-		lb_denials_note(&c->learnt.denials, a->denied, c->asked_ms);
-	}
-	if (result != LB_PROBE_IMPAIRED)
-		return result;
-	if (c->all->opts.has_better(c->watcher))
+	if (!c->learnt.impaired_ns)
+		c->learnt.impaired_ns = lb_clock_ns();
+	switch (c->all->opts.find_better(c->watcher, c->learnt.impaired_ns)) {
+	case LB_SOUNDNESS_SOUND:
 		return LB_PROBE_BAD;
-	lb_answer_warn(a, "only because no other backend does better: %s", cause);
-	return LB_PROBE_GOOD;
+	case LB_SOUNDNESS_UNKNOWN:
+		c->doubted = true;
+		return LB_PROBE_SKIPPED;
+	default:
+		lb_answer_warn(&c->probe.answer, "only because no other backend does better: %s",
+			       cause);
+		return LB_PROBE_GOOD;
+	}
 }
 
 static void check_judge(struct lb_health_check *c, enum lb_probe_result result, const char *cause)
@@ -346,7 +346,13 @@ static void check_judge(struct lb_health_check *c, enum lb_probe_result result, 
 	c->admits_others |= result == LB_PROBE_GOOD && c->probe.lacks_source;
 	if (result == LB_PROBE_SKIPPED || (result == LB_PROBE_BAD && check_misses_source(c)))
 		return;
-	result = check_learn(c, result, cause);
+	result = lb_check_history_note(&c->learnt.history, &c->probe, result, &cause, c->asked_ms);
+	if (result == LB_PROBE_IMPAIRED)
+		result = check_weigh_impaired(c, cause);
+	else
+		c->learnt.impaired_ns = 0;
+	if (result == LB_PROBE_SKIPPED)
+		return;
 	if (result == LB_PROBE_GOOD)
 		cause = NULL;
 	if (h->opts.answered)
@@ -362,12 +368,14 @@ static void check_on_done(struct lb_probe *p, enum lb_probe_result result, const
 	struct lb_health_checks *h = c->all;
 
 	c->asked_ms = lb_loop_now_ms(h->opts.loop);
+	c->ended_ns = c->begun_ns;
 	if (!c->cancels)
 		check_judge(c, result, cause);
-	c->cancels = !c->cancels && lb_probe_cancel_query(p);
-	c->learnt.overran |= c->cancels;
-	if (c->cancels)
+	c->cancels = !c->cancels && lb_probe_has_overrun(p);
+	if (c->cancels) {
+		lb_probe_cancel_query(p);
 		return;
+	}
 	lb_check_slot_release(&h->slots, &c->slot);
 	lb_timer_start(h->opts.loop, &c->timer, check_pause_ms(c, c->is_first));
 	/* The backend may have answered before the flows failed. */
@@ -389,11 +397,6 @@ void lb_health_checks_look_again(struct lb_health_checks *h)
 	}
 }
 
-bool lb_health_check_is_sound(const struct lb_health_check *c)
-{
-	return c->learnt.sound;
-}
-
 bool lb_health_check_trusts(const struct lb_health_check *c)
 {
 	return c->trusts;
@@ -407,6 +410,16 @@ bool lb_health_check_passed_since(struct lb_health_check *c, uint64_t since_ns)
 		lb_timer_start(c->all->opts.loop, &c->timer, 0);
 	}
 	return c->health.up && c->passed_ns >= since_ns;
+}
+
+enum lb_soundness lb_health_check_soundness(struct lb_health_check *c, uint64_t since_ns)
+{
+	if (lb_health_check_passed_since(c, since_ns) && c->learnt.history.sound)
+		return LB_SOUNDNESS_SOUND;
+	/* One that has failed lately may take its whole time again, and is not waited for. */
+	return c->ended_ns < since_ns && c->passed_ns == c->ended_ns && !c->learnt.impaired_ns
+		       ? LB_SOUNDNESS_UNKNOWN
+		       : LB_SOUNDNESS_UNSOUND;
 }
 
 void lb_health_check_doubt(struct lb_health_check *c)

@@ -31,6 +31,9 @@ struct lb_health_change {
 	uint64_t was_ms;   /* time in the previous state; 0: this is the first change */
 };
 
+/* From the worst to the best. */
+enum lb_soundness { LB_SOUNDNESS_UNSOUND, LB_SOUNDNESS_UNKNOWN, LB_SOUNDNESS_SOUND };
+
 struct lb_health_checks_opts {
 	struct lb_loop *loop;
 	void (*changed)(const struct lb_health_change *change);
@@ -38,8 +41,8 @@ struct lb_health_checks_opts {
 	void (*answered)(void *watcher, const char *cause);
 	/* A check has passed, but not in full. Reported when that is news. May be NULL. */
 	void (*warned)(void *watcher, const struct lb_backend *backend, const char *warning);
-	/* Whether clients can go to another backend that lb_health_check_is_sound(). */
-	bool (*has_better)(void *watcher);
+	/* The best lb_health_check_soundness() among the other backends that take clients. */
+	enum lb_soundness (*find_better)(void *watcher, uint64_t since_ns);
 	/*
 	 * For checks whose results the nodes of a cluster share (health_check.share): whether other
 	 * nodes have found the same state <up>. This node then need not check the backend before
@@ -75,8 +78,6 @@ int lb_health_checks_renew(struct lb_health_check *c, const struct lb_rule_confi
 struct lb_health lb_health_check_state(const struct lb_health_check *c);
 /* Replaces that state, without a report. */
 void lb_health_check_set_state(struct lb_health_check *c, struct lb_health state);
-/* Whether the last check has passed, and not just because no backend did better. */
-bool lb_health_check_is_sound(const struct lb_health_check *c);
 /* Whether this node skips its checks because other nodes report the same state. */
 bool lb_health_check_trusts(const struct lb_health_check *c);
 /*
@@ -97,6 +98,8 @@ void lb_health_check_doubt(struct lb_health_check *c);
  * or later. If none has begun since then, one is due at once.
  */
 bool lb_health_check_passed_since(struct lb_health_check *c, uint64_t since_ns);
+/* The same for a check that has passed without being impaired. */
+enum lb_soundness lb_health_check_soundness(struct lb_health_check *c, uint64_t since_ns);
 /* Ends the checks of a backend. No callback comes any more. Does nothing for NULL inside. */
 void lb_health_checks_remove(struct lb_health_check **pc);
 /*

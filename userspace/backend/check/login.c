@@ -98,8 +98,12 @@ enum lb_verdict lb_login_refused(struct lb_answer *a, enum lb_refusal refusal, c
 	reason[lb_check_conceal(a->config, reason, strlen(reason))] = '\0';
 	if (refusal == LB_REFUSAL_SERVER)
 		return lb_answer_bad(a, "%s", reason);
-	if (lb_login_password(a))
+	if (lb_login_password(a)) {
+		/* A password that has worked was probably changed, on all servers alike. */
+		a->impaired =
+			a->manner.proven && refusal == LB_REFUSAL_STRANGER && !a->config->role;
 		return lb_answer_bad(a, "%s", a->login.obstacle ? a->login.obstacle : reason);
+	}
 	if (a->config->role != LB_CHECK_ROLE_ANY)
 		return lb_answer_bad(a, "the role cannot be seen: %s", reason);
 	if (!a->config->query || !*a->config->query)

@@ -34,6 +34,9 @@
 #define MYSQL_END     0xfe
 #define MYSQL_END_MAX 8u
 
+/* The error of require_secure_transport. */
+#define MYSQL_NEEDS_TLS 3159u
+
 /* SERVER_MORE_RESULTS_EXISTS, in the first byte of the status. */
 #define MYSQL_MORE_RESULTS 0x08
 
@@ -203,13 +206,17 @@ static void mysql_on_request(struct lb_answer *a, const char *body, size_t len, 
 /* --- errors and results ----------------------------------------------------------------------- */
 
 /* The check passes although it was not let in, because of <what>. */
-static enum lb_verdict mysql_stay_outside(struct lb_answer *a, const char *what)
+static enum lb_verdict mysql_stay_outside(struct lb_answer *a, const char *what, bool needs_tls)
 {
+	static const char effect[] = "Checks only connect until a later login succeeds "
+				     "(`lbctl upgrade` tries one at once)";
+
 	a->denied = true;
-	lb_answer_warn(a,
-		       "%.127s. Checks now only connect, and seldom log in. They need an account: "
-		       "CREATE USER '%s'@'%%';",
-		       what, a->config->user);
+	if (needs_tls)
+		lb_answer_warn(a, "%.127s. %s. Set `tls` for them.", what, effect);
+	else
+		lb_answer_warn(a, "%.127s. %s. If their account is missing: CREATE USER '%s'@'%%';",
+			       what, effect, a->config->user);
 	return LB_VERDICT_GOOD;
 }
 
@@ -237,7 +244,7 @@ static enum lb_verdict mysql_judge_error(struct lb_answer *a, const char *body, 
 	if (verdict != LB_VERDICT_GOOD || error.logged_in)
 		return verdict;
 	snprintf(what, sizeof(what), "its login gets error %u: %s", error.number, error.text);
-	return mysql_stay_outside(a, what);
+	return mysql_stay_outside(a, what, error.number == MYSQL_NEEDS_TLS);
 }
 
 /* Reads the row of the query for the role. Each value follows its length. */
@@ -372,9 +379,11 @@ static enum lb_verdict mysql_feed(struct lb_answer *a, const char *bytes, size_t
 static enum lb_verdict mysql_end(struct lb_answer *a, bool closed)
 {
 	if (closed || a->login.stage != LB_LOGIN_LOGIN || a->login.mysql.is_mariadb ||
-	    a->manner.proven || *a->tls_fault || lb_login_password(a) || a->config->role)
+	    a->manner.proven || *a->tls_fault || lb_login_password(a) || a->config->role ||
+	    (a->config->query && *a->config->query))
 		return LB_VERDICT_MORE;
-	return mysql_stay_outside(a, "its login gets no answer in time, as after denied ones");
+	return mysql_stay_outside(a, "its login gets no answer in time, as after denied ones",
+				  false);
 }
 
 static bool mysql_needs_no_answer(const struct lb_answer *a)
@@ -386,5 +395,6 @@ const struct lb_check_ops lb_check_mysql = {
 	.needs_no_answer = mysql_needs_no_answer,
 	.feed = mysql_feed,
 	.end = mysql_end,
+	.piles_up = true,
 	.needs_whole_login = true,
 };

@@ -216,5 +216,6 @@ static enum lb_verdict pgsql_feed(struct lb_answer *a, const char *bytes, size_t
 
 const struct lb_check_ops lb_check_pgsql = {
 	.feed = pgsql_feed,
+	.piles_up = true,
 	.alpn = "postgresql", /* the server accepts TLS from the first byte on only with it */
 };

@@ -34,6 +34,7 @@
 #define PROXY_UNKNOWN "PROXY UNKNOWN\r\n"
 
 static void probe_on_event(struct lb_watch *w, uint32_t events);
+static void probe_start_in(struct lb_probe *p, struct lb_check_manner manner);
 
 /* Returns the number of bytes sent; 0: none can be sent now; -1: the connection has failed. */
 static ssize_t probe_put(struct lb_probe *p, const char *data, size_t len)
@@ -81,6 +82,7 @@ static void probe_hang_up(struct lb_probe *p)
 	struct lb_check_connection c = {.fd = p->watch.fd, .tls = p->tls, .answered = p->answered};
 	bool shaking = p->answer.start_tls;
 	bool given_up = c.fd >= 0 && (p->silent || shaking) && !p->answered && !p->broken;
+	uint64_t number;
 
 	lb_timer_stop(p->loop, &p->timer);
 	if ((p->by_datagram || p->unseen) && c.fd >= 0) {
@@ -105,12 +107,31 @@ static void probe_hang_up(struct lb_probe *p)
 	if (!c.login && (!p->shaken || p->broken))
 		lb_tls_context_release_ssl(LB_TAKE_PTR(c.ssl));
 	lb_watch_remove(p->loop, &p->watch);
-	lb_hang_up(p->hang_ups, &c);
+	c.is_watched = given_up && !p->left && lb_check_ops_of(p->config)->piles_up;
+	number = lb_hang_up(p->hang_ups, &c);
+	if (c.is_watched)
+		p->left = number;
 }
 
 void lb_probe_stop(struct lb_probe *p)
 {
 	probe_hang_up(p);
+}
+
+/* Whether a backend has taken the connection and sent nothing, and may answer another question. */
+static bool probe_has_second_question(const struct lb_probe *p)
+{
+	const struct lb_answer *a = &p->answer;
+
+	return a->aside_len && !a->manner.aside && !p->by_datagram && p->silent && !a->seen_count;
+}
+
+/* A server answers a second question at once or never, so that one does not double the time. */
+static uint64_t probe_limit_ms(const struct lb_probe *p)
+{
+	if (p->connecting)
+		return p->config->connect_timeout_ms;
+	return p->answer.manner.aside ? p->config->timeout_ms / 2 + 1 : p->config->timeout_ms;
 }
 
 static void probe_end(struct lb_probe *p, const char *cause)
@@ -120,7 +141,10 @@ static void probe_end(struct lb_probe *p, const char *cause)
 							    : LB_PROBE_BAD;
 
 	probe_hang_up(p);
-	p->done(p, cause ? failure : LB_PROBE_GOOD, cause);
+	if (cause && probe_has_second_question(p))
+		probe_start_in(p, (struct lb_check_manner){.aside = true});
+	else
+		p->done(p, cause ? failure : LB_PROBE_GOOD, cause);
 }
 
 /* Ends a probe whose conversation has begun. */
@@ -377,9 +401,10 @@ static void probe_on_event(struct lb_watch *w, uint32_t events)
 	if (!p->silent) {
 		if (!probe_say(p, p->header_len) || !probe_shake(p))
 			return;
-		if (p->connecting)
-			lb_timer_start(p->loop, &p->timer, p->config->timeout_ms);
-		p->connecting = false;
+		if (p->connecting) {
+			p->connecting = false;
+			lb_timer_start(p->loop, &p->timer, probe_limit_ms(p));
+		}
 		if (!probe_say(p, p->header_len + p->request_len)) {
 			(void)lb_watch_modify(p->loop, w, EPOLLIN | EPOLLOUT);
 			return;
@@ -392,11 +417,6 @@ static void probe_on_event(struct lb_watch *w, uint32_t events)
 	 */
 	if (w->fd >= 0 && (p->ssl || events & (EPOLLIN | EPOLLHUP | EPOLLERR)))
 		probe_listen_to(p);
-}
-
-static uint64_t probe_limit_ms(const struct lb_probe *p)
-{
-	return p->connecting ? p->config->connect_timeout_ms : p->config->timeout_ms;
 }
 
 static void probe_on_timeout(struct lb_timer *t)
@@ -583,6 +603,8 @@ static bool probe_only_connects(const struct lb_probe *p)
 {
 	const struct lb_check_ops *ops = lb_check_ops_of(p->config);
 
+	if (p->answer.manner.holds)
+		return true;
 	if (!ops->needs_no_answer || !ops->needs_no_answer(&p->answer))
 		return false;
 	return p->answer.manner.modest || (!p->request_len && !p->proxy && !p->tls);
@@ -603,15 +625,18 @@ static void probe_start_in(struct lb_probe *p, struct lb_check_manner manner)
 
 void lb_probe_start(struct lb_probe *p)
 {
+	p->left = 0;
 	probe_start_in(p, p->manner);
 }
 
-bool lb_probe_cancel_query(struct lb_probe *p)
+bool lb_probe_has_overrun(const struct lb_probe *p)
 {
 	const struct lb_answer *a = &p->answer;
 
-	if (!a->late || a->login.stage < LB_LOGIN_QUERY || !a->login.session.known)
-		return false;
-	probe_start_in(p, (struct lb_check_manner){.cancels = a->login.session});
-	return true;
+	return a->late && a->login.stage >= LB_LOGIN_QUERY && a->login.session.known;
+}
+
+void lb_probe_cancel_query(struct lb_probe *p)
+{
+	probe_start_in(p, (struct lb_check_manner){.cancels = p->answer.login.session});
 }

@@ -61,9 +61,11 @@ struct lb_probe {
 	void (*done)(struct lb_probe *p, enum lb_probe_result result, const char *cause);
 	/* The owner may change this before each start. */
 	struct lb_check_manner manner;
-	/* Each start sets these two members, and the owner may read them. */
+	/* Each start sets these three members, and the owner may read them. */
 	struct lb_addr source; /* the configured address that it leaves from; no family: none */
 	bool lacks_source;     /* this host has no configured address, so it leaves from another */
+	/* The hang-up of a check that may keep a slot of the server (piles_up); 0: there is none. */
+	uint64_t left;
 	/* Only probe.c uses the members below. */
 	struct lb_watch watch;
 	struct lb_timer timer;
@@ -89,11 +91,10 @@ struct lb_probe {
 void lb_probe_init(struct lb_probe *p);
 /* Starts a probe that does not run. Never calls <done> before it returns. */
 void lb_probe_start(struct lb_probe *p);
-/*
- * If the probe's time has run out in a query, starts it again to cancel that query, and returns
- * true. The result then means nothing. Only <done> may call this.
- */
-bool lb_probe_cancel_query(struct lb_probe *p);
+/* Whether the time of the probe has run out in a query that can be cancelled. */
+bool lb_probe_has_overrun(const struct lb_probe *p);
+/* Starts such a probe again, to cancel its query. The result then means nothing. */
+void lb_probe_cancel_query(struct lb_probe *p);
 /* Aborts the probe without calling <done>. Does nothing if it does not run. */
 void lb_probe_stop(struct lb_probe *p);
 

@@ -241,8 +241,8 @@ static enum lb_verdict redis_on_set(struct lb_answer *a, const char *line)
 		lb_answer_warn(a, "it cannot try a write: its user needs +set ~" SET_KEY);
 	if (line[0] != '-' || a->denied)
 		return LB_VERDICT_GOOD;
-	/* Only clients can free memory, so those that are there must keep their connections. */
-	a->pauses = redis_begins(line, "-OOM");
+	/* It still takes the writes that free memory. Without clients, it would never recover. */
+	a->impaired = redis_begins(line, "-OOM");
 	return lb_answer_strange(a, "the primary refuses writes");
 }
 

@@ -23,7 +23,7 @@ static void confirm_on_done(struct lb_probe *p, enum lb_probe_result result, con
 {
 	const struct lb_confirmation *c = lb_container_of(p, struct lb_confirmation, probe);
 
-	c->done(c->arg, result != LB_PROBE_GOOD);
+	c->done(c->arg, result == LB_PROBE_BAD);
 }
 
 struct lb_confirmation *lb_confirmation_new(struct lb_list *all, struct lb_loop *loop,

@@ -15,7 +15,7 @@
 struct lb_confirmation;
 
 /*
- * Begins the handshake with <b>. <done> tells whether it has <failed>, or could not be made. It is
+ * Begins the handshake with <b>. <done> tells whether the backend has <failed> it. It is
  * called later, and must call lb_confirmation_free(). The result is in the list <all> until
  * then. Returns NULL without memory.
  */

@@ -210,21 +210,26 @@ static void health_on_warned(void *watcher, const struct lb_backend *b, const ch
 		lb_backend_describe(b, buf), warning);
 }
 
-static bool health_has_better(void *watcher)
+static enum lb_soundness health_find_better(void *watcher, uint64_t since_ns)
 {
-	struct lb_pool *pool = ((const struct watched *)watcher)->rule->pool;
-	bool found = false;
+	const struct watched *w = watcher;
+	enum lb_soundness best = LB_SOUNDNESS_UNSOUND;
+	struct lb_pool *pool = w->rule->pool;
 
 	pthread_mutex_lock(&pool->lock);
-	for (uint32_t i = 0; i < pool->count && !found; i++) {
+	for (uint32_t i = 0; i < pool->count && best != LB_SOUNDNESS_SOUND; i++) {
 		const struct lb_backend *b = pool->backends[i];
 		const struct watched *other = b->watch;
+		enum lb_soundness found;
 
-		found = lb_backend_is_eligible(b) && b->weight && other && other->check &&
-			lb_health_check_is_sound(other->check);
+		if (!lb_backend_is_eligible(b) || !b->weight || !other || other == w ||
+		    !other->check)
+			continue;
+		found = lb_health_check_soundness(other->check, since_ns);
+		best = found > best ? found : best;
 	}
 	pthread_mutex_unlock(&pool->lock);
-	return found;
+	return best;
 }
 
 static void health_look_again(void *arg)
@@ -766,7 +771,7 @@ int lb_health_new(struct lb_health_service **ret, const struct lb_health_opts *o
 		.changed = health_on_change,
 		.answered = health_on_answered,
 		.warned = health_on_warned,
-		.has_better = health_has_better,
+		.find_better = health_find_better,
 		.vouched = health_on_vouched,
 	};
 	int err;

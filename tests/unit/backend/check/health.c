@@ -136,23 +136,6 @@ static void a_very_long_row_of_checks_keeps_the_usual_interval(void **state)
 	assert_int_equal(lb_health_next_ms(&h, &no_failback), 1000);
 }
 
-static void denied_checks_become_rare_until_one_gets_in(void **state)
-{
-	static const uint64_t pauses[] = {15, 15, 30, 60, 120, 240, 480, 960, 1440, 1440};
-	struct lb_denials d = {0};
-	uint64_t now = 5;
-
-	for (int round = 0; round < 2; round++) {
-		for (size_t i = 0; i < sizeof(pauses) / sizeof(*pauses); i++) {
-			lb_denials_note(&d, true, now);
-			assert_int_equal(d.until_ms - now, pauses[i] * 60000);
-			now = d.until_ms;
-		}
-		lb_denials_note(&d, false, now);
-		assert_int_equal(d.until_ms, 0);
-	}
-}
-
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -164,7 +147,6 @@ int main(void)
 		cmocka_unit_test(a_change_is_made_within_one_interval),
 		cmocka_unit_test(each_state_has_its_interval),
 		cmocka_unit_test(a_check_is_never_due_at_once),
-		cmocka_unit_test(denied_checks_become_rare_until_one_gets_in),
 		cmocka_unit_test(a_very_long_row_of_checks_keeps_the_usual_interval),
 	};
 
