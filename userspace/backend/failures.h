@@ -15,8 +15,8 @@ enum lb_failure_kind {
 };
 
 /*
- * In place of a client: the backend's firewall may have refused just that client. The failure counts
- * only if the backend also fails a handshake from this host (failover/confirm.h).
+ * In place of a client: the backend's firewall may have refused just that client. The failure
+ * counts only if the backend also fails a handshake from this host (failover/confirm.h).
  */
 #define LB_FAILURE_UNCONFIRMED UINT64_MAX
 

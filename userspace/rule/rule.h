@@ -35,8 +35,8 @@ struct lb_rule {
 	/*
 	 * Called for every flow that shows backend <b> failing. <client> is the lb_client_hash() of
 	 * the client that may have caused the failure; 0: no client can have caused it; or
-	 * LB_FAILURE_UNCONFIRMED. Any worker calls it; it must not block. Atomic; NULL: failures are
-	 * not reported.
+	 * LB_FAILURE_UNCONFIRMED. Any worker calls it; it must not block. Atomic; NULL: failures
+	 * are not reported.
 	 */
 	void (*failed)(const struct lb_rule *rule, struct lb_backend *b, uint64_t client);
 	_Atomic(const struct lb_rule_config *) config; /* NULL: the element is unused */

@@ -125,7 +125,8 @@ def test_a_backend_that_never_closes_holds_few_descriptors(net, daemon):
 def test_silent_backends_hold_up_no_check_of_another_rule(net, daemon):
     config = one({"interval_ms": 10, "timeout_ms": 5000})
     config["rules"].insert(0, rule(
-        "many", f"{LB_ADDR[4]}:{LISTEN + 1}", [f"{BACKEND_ADDR[4]}:{20000 + i}" for i in range(700)],
+        "many", f"{LB_ADDR[4]}:{LISTEN + 1}",
+        [f"{BACKEND_ADDR[4]}:{20000 + i}" for i in range(700)],
         health_check={"timeout_ms": "10min"}))
     deaf = "chain c { type filter hook input priority 0; tcp dport 20000-20699 drop; }"
     with contextlib.closing(Backend(net, BACK, backends.resets)) as b, net.nft(BACKEND, deaf), \

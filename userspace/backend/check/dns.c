@@ -7,8 +7,8 @@
  * A resolver needs its uplink for the default question, but not for its own zones. If it fails that
  * question, it is only impaired. Some then send no answer at all, so a second question tells them
  * from dead ones: `id.server` (RFC 4892), which a server answers or refuses by itself. By datagram
- * it goes with the repetition. Over TCP it needs a connection of its own, because servers may answer
- * in order.
+ * it goes with the repetition. Over TCP it needs a connection of its own, because servers may
+ * answer in order.
  *
  * a->number is the id, and a->stage is 1 after a datagram that answers the second question. Over
  * TCP, a->message collects the length and the beginning of the answer.

@@ -151,7 +151,7 @@ static void hang_up_close(struct hang_up *h)
 	static const struct linger reset = {.l_onoff = 1, .l_linger = 0};
 	struct lb_loop *loop = h->set->loop;
 
-	if (h->c.unheard && !h->bytes)
+	if (h->c.awaits_greeting && !h->bytes)
 		(void)setsockopt(h->c.fd, SOL_SOCKET, SO_LINGER, &reset, sizeof(reset));
 	else
 		(void)hang_up_shut(h);

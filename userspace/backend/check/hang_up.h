@@ -7,8 +7,8 @@
  * socket with unread data would send a reset, and so would data that arrives later. It reads up to
  * 1 MiB, for 10 s at most. If too many hang-ups are under way, the oldest one is cut short.
  *
- * A connection on which the backend has sent nothing by then is reset after all. It probably waits
- * in the backlog of a frozen server, which would later count it as a client that has left in the
+ * A connection that still awaits the backend's greeting by then is reset after all. It probably is
+ * in the backlog of a frozen server. MySQL would later count it as a client that has left in the
  * middle of its login. After a reset, the server cannot even learn the client's address.
  *
  * The loop's thread only.
@@ -39,7 +39,7 @@ struct lb_check_connection {
 	struct lb_backend_tls *tls;  /* the context of <ssl> */
 	struct lb_login_rest *login; /* to be completed first (check/login_rest.h); may be NULL */
 	bool answered;               /* the check has not been given up before its verdict */
-	bool unheard;                /* it has been given up before the backend's first byte */
+	bool awaits_greeting;        /* it has been given up before either side has said anything */
 	bool is_watched;    /* it lasts up to LB_HANG_UP_WATCH_MS, if the host answers keepalives */
 	bool server_closes; /* the backend gets a moment to close first */
 };

@@ -61,8 +61,10 @@ static ssize_t probe_put(struct lb_probe *p, const char *data, size_t len)
  */
 static void probe_reply(struct lb_probe *p)
 {
-	if (p->answer.reply_len)
-		(void)probe_put(p, p->answer.reply, p->answer.reply_len);
+	if (!p->answer.reply_len)
+		return;
+	(void)probe_put(p, p->answer.reply, p->answer.reply_len);
+	p->talked = true;
 	p->answer.reply_len = 0;
 }
 
@@ -90,12 +92,12 @@ static void probe_hang_up(struct lb_probe *p)
 		close(c.fd);
 		return;
 	}
+	c.awaits_greeting = given_up && !p->talked && !p->request_len && !p->shaken;
 	if (given_up) {
 		lb_answer_goodbye(&p->answer);
 		probe_reply(p);
 	}
 	lb_answer_fini(&p->answer);
-	c.unheard = given_up && !p->heard && !p->shaken;
 	if (given_up)
 		c.login = lb_login_rest_new(&p->answer);
 	if (c.fd < 0)
@@ -289,7 +291,7 @@ static void probe_listen_to(struct lb_probe *p)
 		n = probe_get(p, buf, sizeof(buf));
 		if (n < 0)
 			return;
-		p->heard = true;
+		p->talked = true;
 		if (n == 0)
 			probe_take_verdict(p, lb_answer_end(&p->answer));
 		else
@@ -613,7 +615,7 @@ static bool probe_only_connects(const struct lb_probe *p)
 static void probe_start_in(struct lb_probe *p, struct lb_check_manner manner)
 {
 	p->sent = p->header_len = 0;
-	p->connected = p->heard = p->shaken = p->silent = p->answered = p->broken = false;
+	p->connected = p->talked = p->shaken = p->silent = p->answered = p->broken = false;
 	p->by_datagram = p->config->by_datagram;
 	p->connecting = p->config->connect_timeout_ms && !p->by_datagram;
 	lb_answer_init_in(&p->answer, p->config, manner);

@@ -26,7 +26,7 @@ enum lb_probe_result {
 	LB_PROBE_GOOD,
 	LB_PROBE_BAD,
 	LB_PROBE_PAUSED, /* the backend has answered with a `pause_status` */
-	/* alive, but it may fail some clients; it should get them only if no other backend passes */
+	/* alive, but it may fail some clients; it gets them only if no other backend passes */
 	LB_PROBE_IMPAIRED,
 	/* not checked: this host has no free descriptor, memory, port or address */
 	LB_PROBE_SKIPPED,
@@ -64,7 +64,7 @@ struct lb_probe {
 	/* Each start sets these three members, and the owner may read them. */
 	struct lb_addr source; /* the configured address that it leaves from; no family: none */
 	bool lacks_source;     /* this host has no configured address, so it leaves from another */
-	/* The hang-up of a check that may keep a slot of the server (piles_up); 0: there is none. */
+	/* The hang-up of a check that may keep a slot of the server (piles_up); 0: none. */
 	uint64_t left;
 	/* Only probe.c uses the members below. */
 	struct lb_watch watch;
@@ -77,7 +77,7 @@ struct lb_probe {
 	bool by_datagram; /* the socket is one of UDP */
 	bool unseen;      /* it only makes a handshake */
 	bool connected;
-	bool heard;      /* the backend has sent something */
+	bool talked;     /* a reply has been sent, or anything received */
 	bool connecting; /* the timer runs for `connect_timeout_ms` */
 	bool shaken;     /* the TLS handshake is complete */
 	bool silent;   /* the request is sent; only replies to the backend's messages may follow */

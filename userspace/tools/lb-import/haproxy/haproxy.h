@@ -39,7 +39,7 @@ bool lb_haproxy_is_http(const struct lb_stmt *proxy);
 bool lb_haproxy_is_disabled(const struct lb_stmt *proxy);
 
 struct lb_haproxy_address {
-	/* Without brackets. With variables it has those that it needs, and may have the port too. */
+	/* Without brackets. With variables it has those it needs, and may have the port too. */
 	const char *host;
 	const char *port; /* "": none */
 };
