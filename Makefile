@@ -363,6 +363,17 @@ scan-tls: ## scan the default TLS configuration with testssl.sh and sslscan (min
 	+@$(MAKE) --no-print-directory $(if $(filter 1,$(SAN)),SAN=1) O=$(O) all tests
 	@LB_BUILD=$(O) LB_SCAN=full scripts/test --built --e2e -k "testssl or sslscan" -- -s
 
+CHECKS ?= 2000
+.PHONY: harmless-checks
+harmless-checks: ## compare what health checks cost real servers with HAProxy's (CHECKS=N)
+	@scripts/install-deps --test-all --compose
+	@scripts/testing/install-extras mysql
+	@scripts/testing/install-hosts
+	+@$(MAKE) --no-print-directory O=$(O) all tests
+	@rm -rf $(O)/harmless-checks
+	@LB_BUILD=$(O) LB_CHECKS=$(CHECKS) scripts/test --built --e2e -k harmless_checks; \
+		code=$$?; cat $(O)/harmless-checks/*.md; exit $$code
+
 .PHONY: cluster-sim
 cluster-sim: ## simulate one hour of a cluster of 1000 nodes (minutes)
 	@scripts/install-deps --test

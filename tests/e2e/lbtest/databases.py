@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from .extras import extra
+from .extras import FOLDER, extra
 from .process import BUILD, run, wait_until
 
 NOBODY = pwd.getpwnam("nobody")
@@ -120,8 +120,11 @@ def mariadb_server(home):
 
 def mariadb_system_tables(home):
     """Makes <home> the data folder of a new server."""
-    server = mariadb_server(home)
-    system = "".join(Path("/usr/share/mysql", part).read_text() for part in _SYSTEM)
+    _bootstrap(home, mariadb_server(home), [Path("/usr/share/mysql", part) for part in _SYSTEM])
+
+
+def _bootstrap(home, server, scripts):
+    system = "".join(script.read_text() for script in scripts)
     # Without the rows for the host's own name: when that is localhost, `root` would be there twice.
     system = "\n".join(x for x in system.splitlines() if "@current_hostname" not in x)
     _initialize(home, [*server, "--bootstrap"],
@@ -140,7 +143,7 @@ def with_hosts(home, addresses):
 def _spawn_with_accounts(spawn, name, home, command, *, sql, clients):
     """Starts MariaDB or MySQL; see mariadb()."""
     (home / "init.sql").write_text("".join(f"{x};\n" for x in (
-        "create user tester@'%'", "grant all on *.* to tester@'%'", *sql)))
+        "create user if not exists tester@'%'", "grant all on *.* to tester@'%'", *sql)))
     return spawn(name, *with_hosts(home, clients),
                  *as_nobody(*command, f"--socket={home}/socket", f"--init-file={home}/init.sql"))
 
@@ -155,6 +158,26 @@ def mariadb(spawn, *options, name="mariadb", sql=(), clients=()):
         mariadb_system_tables(home)
         process = _spawn_with_accounts(spawn, name, home, [*mariadb_server(home), *options],
                                        sql=sql, clients=clients)
+        with _running(process, signal.SIGTERM, "ready for connections"):
+            yield process
+
+
+@contextlib.contextmanager
+def mariadb_of_debian_13(spawn, *options, sql=(), clients=()):
+    """As mariadb(), with the program and the libraries in the root folder of Debian 13."""
+    usr = FOLDER / "hosts/13/usr"
+    if not (usr / "sbin/mariadbd").exists():
+        pytest.skip("Debian 13 is not installed: run scripts/testing/install-hosts")
+    loader, = usr.glob("lib/*-linux-gnu/ld-linux*")
+    with data_folder() as home:
+        # With TLS, each start would take seconds to make a key.
+        server = [loader, "--library-path", loader.parent, usr / "sbin/mariadbd", "--no-defaults",
+                  f"--basedir={usr}", f"--datadir={home}", f"--tmpdir={home}", "--skip-ssl",
+                  *_SMALL]
+        _bootstrap(home, server, [usr / "share/mariadb" / part.replace("mysql", "mariadb")
+                                  for part in _SYSTEM])
+        process = _spawn_with_accounts(spawn, "mariadb", home, [*server, *options], sql=sql,
+                                       clients=clients)
         with _running(process, signal.SIGTERM, "ready for connections"):
             yield process
 

@@ -38,7 +38,7 @@ class Server(NamedTuple):
         return [(m["name"], m["address"]) for m in re.finditer(self.line, log.read_text())]
 
 
-def _installed(program):
+def installed(program):
     found = shutil.which(program, path="/usr/sbin:/usr/bin")
     if not found:
         pytest.skip(f"{program} is not installed")
@@ -83,7 +83,7 @@ http {{
     }}
 }}
 """)
-    with _listening(net, folder, "nginx", _installed("nginx"), "-p", folder, "-e", "stderr",
+    with _listening(net, folder, "nginx", installed("nginx"), "-p", folder, "-e", "stderr",
                     "-c", "nginx.conf"):
         yield folder / "nginx.log"
 
@@ -103,7 +103,7 @@ frontend clients
     log-format "%ci %HP"
     http-request return status 200
 """)
-    with _listening(net, folder, "haproxy", _installed("haproxy"), "-db", "-f",
+    with _listening(net, folder, "haproxy", installed("haproxy"), "-db", "-f",
                     folder / "haproxy.cfg") as process:
         yield process.out_path
 
@@ -118,9 +118,12 @@ async def _http(reader, writer, name):
 
 
 @contextlib.contextmanager
-def _postfix(net, folder):
-    """An instance with its own settings and queue. It has no service that could deliver mail."""
-    postfix = _installed("postfix")
+def postfix(net, folder, **more):
+    """
+    An instance with its own queue, and <more> settings. It has no service that could deliver mail.
+    The context's value is (process, log).
+    """
+    program = installed("postfix")
     with databases.data_folder() as home:
         shutil.chown(home, "root", "root")
         home.chmod(0o755)
@@ -135,21 +138,28 @@ def _postfix(net, folder):
             "smtpd_client_event_limit_exceptions": "static:all",
             "smtpd_upstream_proxy_timeout": f"{WAIT_SECONDS}s",
             # Logs each HELO with the client's address, and accepts it.
-            "smtpd_delay_reject": "no", "smtpd_helo_restrictions": "warn_if_reject reject"}
+            "smtpd_delay_reject": "no", "smtpd_helo_restrictions": "warn_if_reject reject", **more}
         (home / "etc/main.cf").write_text("".join(f"{k} = {v}\n" for k, v in settings.items()))
         (home / "etc/master.cf").write_text(f"""\
 {PLAIN} inet n - n - - smtpd
 {WITH_HEADER} inet n - n - - smtpd -o smtpd_upstream_proxy_protocol=haproxy
 postlog unix-dgram n - n - 1 postlogd
+tlsmgr unix - - n - 1 tlsmgr
 """)
-        run(postfix, "-c", home / "etc", "check", seconds=60)  # makes the queue's folders
-        programs = run(_installed("postconf"), "-c", home / "etc", "-h", "daemon_directory").stdout
+        run(program, "-c", home / "etc", "check", seconds=60)  # makes the queue's folders
+        programs = run(installed("postconf"), "-c", home / "etc", "-h", "daemon_directory").stdout
         with _listening(net, folder, "postfix", Path(programs.strip(), "master"), "-c",
-                        home / "etc"):
+                        home / "etc") as process:
             try:
-                yield home / "log"
+                yield process, home / "log"
             finally:
                 shutil.copy(home / "log", folder / "postfix.log")
+
+
+@contextlib.contextmanager
+def _postfix(net, folder):
+    with postfix(net, folder) as (_, log):
+        yield log
 
 
 async def _smtp(reader, writer, name):
