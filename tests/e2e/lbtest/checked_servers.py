@@ -253,7 +253,7 @@ class Postgres(_Sql):
             self.spawn, f"host all all {LOCAL}/32 trust\nhost all all all scram-sha-256\n",
             listen_addresses="*", port=PORT, max_connections=self.limit + 1, autovacuum="off"))
         _psql(self.net, PORT, f"create user app superuser password '{PASSWORD}'",
-              "create database app", f"create user lb password '{PASSWORD}'")
+              "create database app", f"create user lb password '{PASSWORD}'", "create database lb")
         return process
 
     def session(self, addr):

@@ -65,8 +65,8 @@ PGSQL = Check("pgsql", in_guide("PostgreSQL"), "option pgsql-check user layer4_l
 ROLE = in_reference("Databases")
 MYSQL_CHECK = "option mysql-check user layer4_lb post-41"
 MYSQL = [Check("mysql", in_sample("mysql.yaml"), MYSQL_CHECK),
-         Check("mysql, no account", in_guide("MySQL or MariaDB"), MYSQL_CHECK, account=False),
-         Check("mysql, role", {**ROLE, "protocol": "mysql"}, MYSQL_CHECK)]
+         Check("mysql, no account", in_guide("MySQL or MariaDB"), MYSQL_CHECK, account=False)]
+MYSQL_ROLE = [Check("mysql, role", {**ROLE, "protocol": "mysql"}, MYSQL_CHECK)]
 DNS = [Check("dns, UDP", in_sample("dns.yaml"), udp=True),
        Check("dns, TCP", in_sample("dns.yaml"))]
 SERVERS = {
@@ -75,9 +75,9 @@ SERVERS = {
     "pgbouncer": (servers.PgBouncer, [
         PGSQL, Check("pgsql, role", {**ROLE, "user": "app", "database": "app"},
                      "option pgsql-check user app")]),
-    "mariadb-debian12": (servers.MariaDb, MYSQL),
-    "mariadb-debian13": (servers.MariaDb13, MYSQL),
-    "mysql": (servers.MySql, MYSQL),
+    "mariadb-debian12": (servers.MariaDb, MYSQL + MYSQL_ROLE),
+    "mariadb-debian13": (servers.MariaDb13, MYSQL + MYSQL_ROLE * LONG),
+    "mysql": (servers.MySql, MYSQL + MYSQL_ROLE * LONG),
     "redis": (servers.Redis, [
         Check("redis", in_guide("Redis"), "option redis-check"),
         Check("redis, role", in_sample("redis.yaml"), dialogue(
@@ -178,14 +178,18 @@ class Gate:
 
 
 class Turn:
-    """One load balancer checks the server. Each state's method returns what the checks cost."""
+    """One load balancer checks the server in each of its states."""
 
     def __init__(self, server, daemon, check, balancer):
         self.server, self.daemon, self.check, self.balancer = server, daemon, check, balancer
         self.net, self.gate = server.net, Gate(server.net)
         self.cost, self.lines = Counter(), []
 
+    def measure_all(self):
+        return [self.measure(state) for state in STATES]
+
     def measure(self, state):
+        """Returns what the checks have cost in a state, and the lines that they have caused."""
         self.cost, self.lines = Counter(), []
         self.server.prepare(self.check.account)
         self.gate.admit(0)
@@ -269,11 +273,13 @@ def figures(cost):
 @pytest.mark.parametrize("name", SERVERS)
 def test_checks_cost_a_server_no_more_than_those_of_haproxy(net, folder, daemon, name):
     kind, checks = SERVERS[name]
-    rows, worse = [], []
+    rows, worse, theirs = [], [], {}
     with kind(net, folder, LIMIT) as server:
         for check in (TCP, *checks):
-            turns = [Turn(server, daemon, check, balancer) for balancer in (ours, haproxy)]
-            results = [[turn.measure(state) for state in STATES] for turn in turns]
+            counterpart = check.haproxy, check.account  # several checks may have the same
+            if counterpart not in theirs:
+                theirs[counterpart] = Turn(server, daemon, check, haproxy).measure_all()
+            results = Turn(server, daemon, check, ours).measure_all(), theirs[counterpart]
             cells = []
             for state, (cost, lines), (bound, their_lines) in zip(STATES, *results):
                 cell = f"{figures(cost)} : {figures(bound)}"
