@@ -372,7 +372,7 @@ harmless-checks: ## compare what health checks cost real servers with HAProxy's 
 	+@$(MAKE) --no-print-directory O=$(O) all tests
 	@rm -rf $(O)/harmless-checks
 	@LB_BUILD=$(O) LB_CHECKS=$(CHECKS) scripts/test --built --e2e -k harmless_checks \
-		--jobs 12 -- --dist load; code=$$?; cat $(O)/harmless-checks/*.md; exit $$code
+		-- -n 18; code=$$?; cat $(O)/harmless-checks/*.md; exit $$code
 
 .PHONY: cluster-sim
 cluster-sim: ## simulate one hour of a cluster of 1000 nodes (minutes)

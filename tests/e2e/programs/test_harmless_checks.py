@@ -255,7 +255,7 @@ class Turn:
 
 # The restart comes last, so that each turn begins with a new process of the server.
 STATES = (Turn.idle, Turn.frozen, Turn.full, Turn.restarting)
-TABLE = BUILD / "harmless-checks"  # the long form writes the head and each server's rows there
+TABLE = BUILD / "harmless-checks"  # the long form writes the head and each row there
 HEAD = f"""\
 Log lines/errors/leftovers of layer4-lb : those of HAProxy, after {CHECKS} checks. Bold is worse.
 A server that cannot answer gets 20 checks more than block a host or fill its backlog.
@@ -270,12 +270,19 @@ def figures(cost):
     return f"{cost['lines']}/{errors}/{cost['left']}"
 
 
-@pytest.mark.parametrize("name", SERVERS)
-def test_checks_cost_a_server_no_more_than_those_of_haproxy(net, folder, daemon, name):
-    kind, checks = SERVERS[name]
+def cases():
+    """In the short form a server's checks share its start. In the long one they run at once."""
+    for name, (_, own) in SERVERS.items():
+        checks = [TCP, *own]
+        for part in [[check] for check in checks] if LONG else [checks]:
+            yield pytest.param(name, part, id=f"{name}-{part[0].name}" if LONG else name)
+
+
+@pytest.mark.parametrize("name, checks", cases())
+def test_checks_cost_a_server_no_more_than_those_of_haproxy(net, folder, daemon, name, checks):
     rows, worse, theirs = [], [], {}
-    with kind(net, folder, LIMIT) as server:
-        for check in (TCP, *checks):
+    with SERVERS[name][0](net, folder, LIMIT) as server:
+        for check in checks:
             counterpart = check.haproxy, check.account  # several checks may have the same
             if counterpart not in theirs:
                 theirs[counterpart] = Turn(server, daemon, check, haproxy).measure_all()
@@ -291,6 +298,6 @@ def test_checks_cost_a_server_no_more_than_those_of_haproxy(net, folder, daemon,
     if LONG:
         TABLE.mkdir(exist_ok=True)
         (TABLE / "0.md").write_text(HEAD)
-        (TABLE / f"{name}.md").write_text("".join(rows))
+        (TABLE / f"{name} {checks[0].name}.md").write_text(rows[0])
     print(*rows, sep="")
     assert not worse, "\n".join(worse)
