@@ -171,7 +171,7 @@ class Gate:
         """Admits <count> checks. They have ended when the load balancer begins another one."""
         self.admit(count)
         wait_until(lambda: re.search("packets [1-9]", run(*self.nft, "list table ip gate").stdout),
-                   30 + count, f"{count} checks have ended", every=0.2 if count > 100 else 0.02)
+                   30 + count, f"{count} checks have ended", every=max(0.02, count / 1000))
 
     def close(self):
         self.run(0)
