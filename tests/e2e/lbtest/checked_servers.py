@@ -351,7 +351,7 @@ class Postfix(Server):
         process, self.log_path = self.stack.enter_context(logging_servers.postfix(
             self.net, self.folder, default_process_limit=self.limit, smtpd_helo_restrictions="",
             smtpd_tls_security_level="may", smtpd_tls_cert_file=pair.cert,
-            smtpd_tls_key_file=pair.key))
+            smtpd_tls_key_file=pair.key, smtpd_timeout="1h"))  # by default 10 s when it is full
         return process
 
     def session(self, addr):
