@@ -40,6 +40,8 @@ class Check(NamedTuple):
     haproxy: str = ""  # the lines of its backend, beside `check`
     account: bool = True
     udp: bool = False
+    # A log line that every login causes. HAProxy's check is spared it, because it cannot log in.
+    of_logins: str = "(?!)"
 
 
 def in_guide(service):
@@ -65,8 +67,10 @@ PGSQL = Check("pgsql", in_guide("PostgreSQL"), "option pgsql-check user layer4_l
 ROLE = in_reference("Databases")
 MYSQL_CHECK = "option mysql-check user layer4_lb post-41"
 MYSQL = [Check("mysql", in_sample("mysql.yaml"), MYSQL_CHECK),
-         Check("mysql, no account", in_guide("MySQL or MariaDB"), MYSQL_CHECK, account=False)]
-MYSQL_ROLE = [Check("mysql, role", {**ROLE, "protocol": "mysql"}, MYSQL_CHECK)]
+         Check("mysql, no account", in_guide("MySQL or MariaDB"), MYSQL_CHECK, account=False,
+               of_logins="'sha256_password' is deprecated")]  # if MySQL 8.4 draws that method
+MYSQL_ROLE = [Check("mysql, role", {**{key: ROLE[key] for key in ROLE.keys() - {"database"}},
+                                    "protocol": "mysql"}, MYSQL_CHECK)]
 DNS = [Check("dns, UDP", in_sample("dns.yaml"), udp=True),
        Check("dns, TCP", in_sample("dns.yaml"))]
 SERVERS = {
@@ -74,7 +78,7 @@ SERVERS = {
         PGSQL, Check("pgsql, role", ROLE, "option pgsql-check user lb")]),
     "pgbouncer": (servers.PgBouncer, [
         PGSQL, Check("pgsql, role", {**ROLE, "user": "app", "database": "app"},
-                     "option pgsql-check user app")]),
+                     "option pgsql-check user app", of_logins="client close request")]),
     "mariadb-debian12": (servers.MariaDb, MYSQL + MYSQL_ROLE),
     "mariadb-debian13": (servers.MariaDb13, MYSQL + MYSQL_ROLE * LONG),
     "mysql": (servers.MySql, MYSQL + MYSQL_ROLE * LONG),
@@ -291,7 +295,8 @@ def test_checks_cost_a_server_no_more_than_those_of_haproxy(net, folder, daemon,
             for state, (cost, lines), (bound, their_lines) in zip(STATES, *results):
                 cell = f"{figures(cost)} : {figures(bound)}"
                 cells.append(f"**{cell}**" if cost - bound else cell)
-                if cost - bound:
+                excused = sum(bool(re.search(check.of_logins, line)) for line in lines)
+                if cost - bound - Counter(lines=excused):
                     worse.append(f"{check.name}, {state.__name__}: {dict(cost)} {lines[:4]}\n"
                                  f"    HAProxy: {dict(bound)} {their_lines[:4]}")
             rows.append(f"| {name} | {check.name} | {' | '.join(cells)} |\n")

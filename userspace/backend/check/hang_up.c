@@ -18,7 +18,7 @@
 #include "tls/backend.h"
 
 #define HANG_UPS_MAX         256u
-#define HANG_UPS_PER_BACKEND 4u
+#define HANG_UPS_PER_BACKEND 16u /* more than holds (history.h) let pile up */
 /* A buffer holds a whole TLS record, so that OpenSSL keeps no bytes of it back. */
 #define READ_BYTES 16384
 #define READS_MAX  8

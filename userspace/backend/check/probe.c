@@ -93,7 +93,8 @@ static void probe_hang_up(struct lb_probe *p)
 		return;
 	}
 	c.awaits_greeting = given_up && !p->talked && !p->request_len && !p->shaken;
-	if (given_up) {
+	/* Postfix takes a client that speaks before the greeting for a spammer. */
+	if (given_up && !c.awaits_greeting) {
 		lb_answer_goodbye(&p->answer);
 		probe_reply(p);
 	}
