@@ -140,12 +140,12 @@ def test_without_free_ports_another_backend_serves_and_none_is_marked_down(daemo
 
 
 def test_a_backend_may_have_its_own_source_address_and_a_reload_changes_it(daemon, net):
-    c = config(source=FIRST, health_check={"enabled": True, "interval_ms": 100})
+    c = config(source=FIRST, health_check={"interval_ms": 100, "send": "!"})
     c["rules"][0]["backends"] = [{"addr": endpoint(BACKEND_ADDR[4], PORT), "source": SECOND}]
     checks = []
 
     def noting(conn, stop):
-        if not conn.recv(1):
+        if conn.recv(1) == b"!":
             checks.append(conn.getpeername()[0])
             return
         conn.sendall(conn.getpeername()[0].encode())
