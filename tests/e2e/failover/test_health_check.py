@@ -284,7 +284,7 @@ def test_flows_of_a_failed_backend_are_kept_or_reset(request, daemon, serve, car
 
 def test_disabled_checks_do_not_contact_the_backend(daemon, serve):
     b = serve(BACK, backends.good)
-    d = daemon(one_rule({**CHECK, "enabled": False}, acceleration="relay")).start()
+    d = daemon(one_rule({**CHECK, "enabled": False, "send": "x"}, acceleration="relay")).start()
     time.sleep(3 * INTERVAL / 1000)
     assert b.connections == 0
     assert d.metric("l4lb_backend_health_status") == 1

@@ -396,6 +396,10 @@ service imap {{
         client.login(addr, PASSWORD)
         return client
 
+    def log(self):
+        """The last line of a session sometimes lacks its user. No check ever logs in."""
+        return [line for line in super().log() if "Disconnected: Logged out" not in line]
+
 
 class Sshd(Server):
     """Its /etc has no account of this machine. It limits the clients that have not logged in."""
