@@ -117,7 +117,7 @@ def test_a_backend_that_never_closes_holds_few_descriptors(net, daemon):
         before = machine.process_fds(d.pid)["other"]
         reload(d, one({"interval_ms": 10, "timeout_ms": 5000, "send": "hello"}))
         wait_until(lambda: b.connections > 50, 20, "50 checks")
-        wait_until(lambda: machine.process_fds(d.pid)["other"] <= before + 17, 3, "17 descriptors")
+        wait_until(lambda: machine.process_fds(d.pid)["other"] <= before + 5, 3, "five descriptors")
         wait_status(d, 1, 1)
     b.close()
 

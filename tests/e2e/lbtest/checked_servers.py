@@ -3,6 +3,7 @@
 Real servers that show what health checks cost them: lines in the log, error counters, and what is
 left open. Each one logs at its default level, and can be frozen, filled and restarted.
 """
+import abc
 import contextlib
 import imaplib
 import os
@@ -221,7 +222,7 @@ class Server:
 # --- databases ------------------------------------------------------------------------------------
 
 
-class _Sql(Server):
+class _Sql(Server, abc.ABC):
     has_admin = True
 
     def ask(self, statement):
@@ -444,7 +445,7 @@ class Mosquitto(Server):
 # --- DNS: these servers know one name, and ask no other server ------------------------------------
 
 
-class _Dns(Server):
+class _Dns(Server, abc.ABC):
     queues_when_full = True
     NAME, ADDRESS = "db.test", "192.0.2.7"
 

@@ -18,7 +18,9 @@
 #include "tls/backend.h"
 
 #define HANG_UPS_MAX         256u
-#define HANG_UPS_PER_BACKEND 16u /* more than holds (history.h) let pile up */
+#define HANG_UPS_PER_BACKEND 4u
+/* More than the holds of history.h let pile up. */
+#define HANG_UPS_WATCHED 16u
 /* A buffer holds a whole TLS record, so that OpenSSL keeps no bytes of it back. */
 #define READ_BYTES 16384
 #define READS_MAX  8
@@ -42,9 +44,14 @@ struct hang_up {
 	bool shut;        /* FIN is sent */
 };
 
-uint32_t lb_hang_ups_most(uint64_t backends)
+uint32_t lb_hang_ups_wanted(const struct lb_health_check_config *config)
 {
-	return (uint32_t)MIN(backends * HANG_UPS_PER_BACKEND, HANG_UPS_MAX);
+	return lb_check_ops_of(config)->piles_up ? HANG_UPS_WATCHED : HANG_UPS_PER_BACKEND;
+}
+
+uint32_t lb_hang_ups_most(uint64_t wanted)
+{
+	return (uint32_t)MIN(wanted, HANG_UPS_MAX);
 }
 
 static struct hang_up *hang_up_of(struct lb_list *node)
@@ -252,7 +259,7 @@ uint64_t lb_hang_up(struct lb_hang_ups *set, const struct lb_check_connection *c
 		return number;
 	}
 	lb_timer_start(set->loop, &h->timer, hang_up_prepare_wait(c));
-	if (set->count > lb_hang_ups_most(set->backends))
+	if (set->count > lb_hang_ups_most(set->wanted))
 		hang_up_cut_short(hang_up_find_spare(set));
 	return number;
 }

@@ -20,13 +20,14 @@
 
 #define LB_HANG_UP_WATCH_MS 120000u
 
+struct lb_health_check_config;
 struct lb_login_rest;
 struct lb_backend_tls;
 struct ssl_st;
 
 struct lb_hang_ups {
 	struct lb_loop *loop;
-	uint32_t backends;  /* number of checked backends; the owner keeps it up to date */
+	uint32_t wanted;    /* lb_hang_ups_wanted() of all backends; the owner adds them up */
 	struct lb_list all; /* the oldest one first */
 	uint32_t count;
 	uint64_t numbers; /* that have been given out */
@@ -44,8 +45,10 @@ struct lb_check_connection {
 	bool server_closes; /* the backend gets a moment to close first */
 };
 
-/* Returns how many hang-ups may be under way for so many <backends>. Each uses one descriptor. */
-uint32_t lb_hang_ups_most(uint64_t backends);
+/* Returns for how many hang-ups a backend with such checks needs room. */
+uint32_t lb_hang_ups_wanted(const struct lb_health_check_config *config);
+/* Returns how many of the <wanted> hang-ups may be under way. Each uses one descriptor. */
+uint32_t lb_hang_ups_most(uint64_t wanted);
 
 void lb_hang_ups_init(struct lb_hang_ups *set, struct lb_loop *loop);
 /*

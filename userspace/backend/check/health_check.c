@@ -584,7 +584,7 @@ int lb_health_checks_add(struct lb_health_checks *h, const struct lb_rule_config
 	lb_health_init(&c->health, &c->config);
 	lb_check_slot_init(&h->slots, &c->slot, rule_index);
 	lb_list_append(&h->checks, &c->all_node);
-	h->hang_ups.backends++;
+	h->hang_ups.wanted += lb_hang_ups_wanted(&c->config);
 	lb_timer_start(h->opts.loop, &c->timer, 0);
 	*ret = LB_TAKE_PTR(c);
 	return 0;
@@ -638,6 +638,8 @@ int lb_health_checks_renew(struct lb_health_check *c, const struct lb_rule_confi
 	changed = changed || !check_has_setup(c, &setup);
 	if (changed)
 		check_give_up(c);
+	c->all->hang_ups.wanted +=
+		lb_hang_ups_wanted(&setup.config) - lb_hang_ups_wanted(&c->config);
 	c->config = setup.config;
 	c->probe.other_source = setup.source;
 	if (!changed)
@@ -668,7 +670,7 @@ void lb_health_checks_remove(struct lb_health_check **pc)
 	h = c->all;
 	check_give_up(c);
 	check_stop(c);
-	h->hang_ups.backends--;
+	h->hang_ups.wanted -= lb_hang_ups_wanted(&c->config);
 	/* Events of this event-loop iteration may still refer to its probe. */
 	lb_loop_defer(h->opts.loop, &c->release, check_release);
 }

@@ -177,7 +177,7 @@ uint64_t lb_backends_descriptors(const struct lb_backends *b, const struct lb_ru
 				 size_t count)
 {
 	uint64_t most = lb_check_slots_most(lb_fds_raise_limit());
-	uint64_t checks = 0, names = 0, servers = 2;
+	uint64_t checks = 0, hang_ups = 0, names = 0, servers = 2;
 
 	for (size_t i = 0; i < count; i++) {
 		const struct lb_rule_config *config = rules[i].config;
@@ -187,13 +187,17 @@ uint64_t lb_backends_descriptors(const struct lb_backends *b, const struct lb_ru
 		names += own;
 		if (own && config->resolve.server_count > servers)
 			servers = config->resolve.server_count;
-		if (set && config->health_check.enabled)
-			checks += own ? most : config->backends_count;
+		if (set && config->health_check.enabled) {
+			uint64_t backends = own ? most : config->backends_count;
+
+			checks += backends;
+			hang_ups += backends * lb_hang_ups_wanted(&config->health_check);
+		}
 	}
 	if (names > LB_NAME_LOOKUPS_MAX)
 		names = LB_NAME_LOOKUPS_MAX;
 	/* A look-up may ask two servers or more, and has a socket for each. */
-	return (checks < most ? checks : most) + lb_hang_ups_most(checks) + servers * names;
+	return (checks < most ? checks : most) + lb_hang_ups_most(hang_ups) + servers * names;
 }
 
 /* --- the thread ------------------------------------------------------------------------------- */
