@@ -365,7 +365,7 @@ def test_checks_leak_no_descriptors_and_no_memory(daemon, serve, folder):
 
     def others():
         return machine.process_fds(d.pid)["other"]
-    wait_checks(20)
+    wait_checks(4 * len(KINDS))  # until the silent backend has taken all room for hang-ups
     fds, blocks = others(), faults.blocks
     wait_checks(CHECKS)
     # A leak of one descriptor or heap block per check, of a single kind, would exceed this.
