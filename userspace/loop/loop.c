@@ -29,6 +29,7 @@ struct lb_loop {
 	uint32_t load;      /* events of this iteration and tasks of the one before */
 	uint32_t ran;       /* tasks of this iteration */
 	uint64_t now_ns;
+	uint64_t seen_ns;
 	uint64_t stamp_ns;             /* the last result of lb_loop_stamp_ns() */
 	struct lb_list again;          /* tasks for the next iteration */
 	struct lb_list soon;           /* tasks for the next iteration, which may nap first */
@@ -223,6 +224,11 @@ uint64_t lb_loop_now_ms(const struct lb_loop *loop)
 	return lb_loop_now_ns(loop) / NS_PER_MS;
 }
 
+uint64_t lb_loop_seen_ns(const struct lb_loop *loop)
+{
+	return loop->seen_ns;
+}
+
 uint64_t lb_loop_stamp_ns(struct lb_loop *loop)
 {
 	uint64_t now_ns = lb_loop_now_ns(loop);
@@ -411,31 +417,46 @@ static int loop_wait_ms(const struct lb_loop *loop)
 	return ms < INT_MAX ? (int)ms : INT_MAX;
 }
 
-/* Returns the number of events, or -1 with errno, like epoll_wait(2). */
-static int loop_wait_for_events(struct lb_loop *loop)
+/* Like epoll_wait(2) with the timeout *ms. A nap shortens that. */
+static int loop_wait(struct lb_loop *loop, int *ms)
 {
 	const struct timespec nap = {.tv_nsec = LB_LOOP_NAP_NS};
-	int ms = loop_wait_ms(loop), count;
 
-	if (ms && !lb_list_empty(&loop->soon)) {
-		count = epoll_pwait2(loop->epoll_fd, loop->events, EVENTS_MAX, &nap, NULL);
+	if (*ms && !lb_list_empty(&loop->soon)) {
+		int count = epoll_pwait2(loop->epoll_fd, loop->events, EVENTS_MAX, &nap, NULL);
+
+		*ms = 0;
 		/* epoll_pwait2(2) exists since Linux 5.11, and some seccomp filters refuse it. */
 		if (count >= 0 || (errno != ENOSYS && errno != EPERM))
 			return count;
-		ms = 1;
+		*ms = 1;
 	}
-	return epoll_wait(loop->epoll_fd, loop->events, EVENTS_MAX, ms);
+	return epoll_wait(loop->epoll_fd, loop->events, EVENTS_MAX, *ms);
+}
+
+/* Returns the number of events, or -errno. */
+static int loop_fetch_events(struct lb_loop *loop)
+{
+	int ms = loop_wait_ms(loop), count = loop_wait(loop, &ms);
+
+	/* I1: the process may have been stopped or frozen, while events came and timers fell due. */
+	if (count < 0 && errno == EINTR) {
+		ms = 0;
+		count = loop_wait(loop, &ms);
+	}
+	if (count < 0)
+		return -errno;
+	if (count < EVENTS_MAX)
+		loop->seen_ns = loop->now_ns + (count ? 0 : (uint64_t)ms * NS_PER_MS);
+	return count;
 }
 
 static int loop_run_iteration(struct lb_loop *loop)
 {
-	int count = loop_wait_for_events(loop);
+	int count = loop_fetch_events(loop);
 
-	if (count < 0) {
-		if (errno != EINTR)
-			return -errno;
-		count = 0;
-	}
+	if (count < 0)
+		return count;
 	loop->iteration++;
 	loop->load = (uint32_t)count + loop->ran;
 	loop->now_ns = lb_clock_ns();

@@ -95,6 +95,11 @@ void lb_loop_stop(struct lb_loop *loop);
 uint64_t lb_loop_now_ms(const struct lb_loop *loop);
 uint64_t lb_loop_now_ns(const struct lb_loop *loop);
 /*
+ * What happened before this time has been reported to its watch when the timers fire. That does not
+ * hold up to lb_loop_now_ns(), because the thread may have been held up after its wait.
+ */
+uint64_t lb_loop_seen_ns(const struct lb_loop *loop);
+/*
  * Returns a time that tells apart what begins in one iteration: each of up to 20,000 calls gets a
  * later one. It is at most 20 microseconds before lb_loop_now_ns(), and never after it.
  */

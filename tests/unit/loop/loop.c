@@ -90,6 +90,46 @@ static void the_load_is_the_events_now_and_the_tasks_before(void **state)
 	assert_int_equal(load, 4);
 }
 
+static uint64_t seen_ns;
+
+static void note_seen(struct thing *t)
+{
+	seen_ns = lb_loop_seen_ns(t->b->loop);
+	assert_true(seen_ns <= lb_loop_now_ns(t->b->loop));
+	lb_loop_stop(t->b->loop);
+}
+
+static void a_wait_that_runs_out_has_seen_all_up_to_its_end(void **state)
+{
+	struct bench *b = *state;
+	uint64_t begun_ns = lb_clock_ns();
+
+	b->things[0].then = note_seen;
+	lb_timer_start(b->loop, &b->things[0].timer, 20);
+	assert_int_equal(lb_loop_run(b->loop), 0);
+	assert_true(seen_ns >= begun_ns + 20 * 1000000ull);
+}
+
+static uint64_t held_up_ns;
+
+static void get_held_up(struct thing *t)
+{
+	held_up_ns = lb_clock_ns();
+	nanosleep(&(struct timespec){.tv_nsec = 5 * 1000000}, NULL);
+	t->then = note_seen;
+}
+
+static void a_wait_with_events_vouches_only_for_the_time_before_it(void **state)
+{
+	struct bench *b = *state;
+
+	watch_ready(&b->things[0]);
+	b->things[0].then = get_held_up;
+	lb_timer_start(b->loop, &b->things[1].timer, 10000);
+	assert_int_equal(lb_loop_run(b->loop), 0);
+	assert_true(seen_ns <= held_up_ns);
+}
+
 static void again_task_does_not_keep_the_turn_alive(void **state)
 {
 	struct bench *b = *state;
@@ -544,6 +584,8 @@ int main(void)
 		bench_test(turn_runs_events_timers_again_tasks_and_deferred_in_this_order),
 		bench_test(what_an_event_queues_waits_for_the_next_turn),
 		bench_test(the_load_is_the_events_now_and_the_tasks_before),
+		bench_test(a_wait_that_runs_out_has_seen_all_up_to_its_end),
+		bench_test(a_wait_with_events_vouches_only_for_the_time_before_it),
 		bench_test(again_task_does_not_keep_the_turn_alive),
 		bench_test(timer_of_delay_0_does_not_keep_the_turn_alive),
 		bench_test(deferred_call_that_defers_runs_once_a_turn_without_sleep),

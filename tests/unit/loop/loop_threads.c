@@ -174,6 +174,32 @@ static void signal_does_not_end_the_run(void **state)
 	assert_true(signals > 0);
 }
 
+static struct thing *interrupted;
+
+static void get_an_event(int number)
+{
+	eventfd_write(interrupted->watch.fd, 1);
+	stop(interrupted);
+}
+
+/* Timers would otherwise fire first in a process that has been stopped. */
+static void an_interrupted_wait_still_fetches_its_events(void **state)
+{
+	const struct itimerval soon = {.it_value.tv_usec = 10000};
+	struct sigaction action = {.sa_handler = get_an_event}, before;
+	struct bench *b = *state;
+	eventfd_t value;
+
+	interrupted = &b->things[0];
+	watch_ready(interrupted);
+	eventfd_read(interrupted->watch.fd, &value);
+	sigaction(SIGALRM, &action, &before);
+	setitimer(ITIMER_REAL, &soon, NULL);
+	assert_int_equal(lb_loop_run(b->loop), 0);
+	sigaction(SIGALRM, &before, NULL);
+	assert_string_equal(b->notes, "a");
+}
+
 struct calls {
 	struct lb_loop *loop;
 	pthread_t ran_in;
@@ -225,6 +251,7 @@ int main(void)
 		bench_test(stop_before_run_is_not_lost_and_counts_once),
 		bench_test(free_drops_posts_that_have_not_run),
 		bench_test(signal_does_not_end_the_run),
+		bench_test(an_interrupted_wait_still_fetches_its_events),
 		bench_test(call_has_run_in_the_loops_thread_when_it_returns),
 	};
 
