@@ -20,10 +20,6 @@
 /* The tag of a queued question is its flow's generation plus its entry, and perhaps TAG_FRESH. */
 #define TAG_FRESH      (1ull << LB_UDP_STAGE_SHIFT) /* conntrack is asked before it leaves */
 #define TAG_OF_ANSWERS (UINT64_MAX & ~TAG_FRESH)
-/* A timer that fires later than this shows that the worker was held up. */
-#define PUNCTUAL_NS 3000000ull
-/* An iteration with this many events may have left other sockets for the next one. */
-#define BUSY_LOAD 128u
 /* More than the buffer of a port holds. */
 #define CATCH_UP_BATCHES 512u
 /* So many datagrams all listeners with a backlog share in one iteration. Each gets a few. */
@@ -604,8 +600,7 @@ bool lb_udp_catch_up(struct lb_udp_entry *e)
 		return true;
 	if (lb_udp_port_reader(port) != u)
 		return forward_is_posted(port, until_ns) && !lb_udp_inboxes_have_answers(u, entry);
-	/* Otherwise this iteration has just emptied the socket, or found it empty. */
-	if (lb_loop_now_ns(u->loop) > until_ns + PUNCTUAL_NS || lb_loop_load(u->loop) >= BUSY_LOAD)
+	if (lb_loop_seen_ns(u->loop) < until_ns && !forward_is_posted(port, until_ns))
 		port->behind = true;
 	for (uint32_t i = 0; i < CATCH_UP_BATCHES && port->behind; i++)
 		lb_udp_on_port(u, port, EPOLLIN);

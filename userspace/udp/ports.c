@@ -416,6 +416,7 @@ void lb_udp_ports_pause(struct lb_udp_ports *p, bool on)
 	for (uint32_t at = 0; !on && at < p->pool->open_count; at++) {
 		struct lb_udp_port *port = &p->pool->by_number[p->pool->open[at]];
 
+		port->behind |= port->watch.events != EPOLLIN;
 		lb_udp_watch_resume(port->ports->loop, &port->watch);
 	}
 }

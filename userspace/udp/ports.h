@@ -37,7 +37,7 @@ struct lb_udp_port {
 	uint16_t number;
 	bool is_being_read; /* atomic: datagrams may be on their way from the socket to a shard */
 	bool is_prepared;   /* atomic: see lb_udp_port_prepare() */
-	bool behind;        /* the last batch may have left datagrams in the socket */
+	bool behind;        /* the last batch, or a pause, may have left datagrams there */
 	bool yielded; /* to a listener, which may get its answers; no further flow gets the port */
 	bool transparent;  /* its socket may send from the addresses of clients */
 	bool binds_freely; /* its socket has IP_FREEBIND, to answer for a range */
