@@ -439,7 +439,7 @@ static int loop_fetch_events(struct lb_loop *loop)
 {
 	int ms = loop_wait_ms(loop), count = loop_wait(loop, &ms);
 
-	/* I1: the process may have been stopped or frozen, while events came and timers fell due. */
+	/* I1: the process may have been stopped, while events came and timers fell due. */
 	if (count < 0 && errno == EINTR) {
 		ms = 0;
 		count = loop_wait(loop, &ms);
