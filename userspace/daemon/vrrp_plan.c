@@ -7,11 +7,10 @@
 #include "base/array.h"
 #include "host/assignments.h"
 #include "host/default_route.h"
+#include "host/netlink.h"
 #include "host/networks.h"
 
-/* Other characters mean something to keepalived or to the shell. */
-#define NAME_LETTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
-#define IDS          255u
+#define IDS 255u
 
 /* The search for the smallest of this host's networks that has <addr>. */
 struct search {
@@ -51,7 +50,7 @@ static int plan_name_interface(uint32_t ifindex, char name[IF_NAMESIZE],
 {
 	if (!if_indextoname(ifindex, name))
 		return -errno;
-	if (name[strspn(name, NAME_LETTERS)])
+	if (!lb_netlink_is_plain_name(name))
 		lb_config_notices_add(
 			notices, LB_CONFIG_ERROR, 0, 0, NULL,
 			"keepalived's file cannot name the interface %s; rename it with "

@@ -20,6 +20,11 @@ struct lb_fence {
 	size_t addresses_count;
 	struct lb_fence_port *open;
 	size_t open_count;
+	/* Ports that clients on this host cannot use either. */
+	struct lb_fence_port *closed;
+	size_t closed_count;
+	/* An open port is closed while a socket on all addresses would get its clients. */
+	bool bars_wildcards;
 	bool bars_dnat; /* also keep DNAT rules of other tables off the addresses; uses conntrack */
 	bool yields;    /* leave the table alone if it has rules at all */
 };
@@ -28,5 +33,10 @@ struct lb_fence {
  * Replaces the table in one step, unless it is right. Without addresses, removes it. 0 or -errno.
  */
 int lb_fence_set(const struct lb_fence *f);
+/* Calls <fn> for each port that <table> lists as open or closed. 0, also without a table, or -errno. */
+int lb_fence_each_port(const char *table, void (*fn)(void *arg, const struct lb_fence_port *p),
+		       void *arg);
+/* Whether the kernel lacks the module nft_socket, which <bars_wildcards> needs. */
+bool lb_fence_misses_wildcards(void);
 
 #endif

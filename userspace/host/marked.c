@@ -7,6 +7,7 @@
 
 #include <linux/rtnetlink.h>
 
+#include "host/assignments.h"
 #include "host/netlink_ask.h"
 
 #define LOOPBACK 1
@@ -122,4 +123,38 @@ int lb_marked_set(enum lb_marked_list list, uint32_t mark, const struct lb_addr 
 	if (present ? err == -EEXIST : err == -ESRCH || err == -EADDRNOTAVAIL)
 		return 0;
 	return err;
+}
+
+struct removal {
+	struct lb_addr addr;
+	int err;
+};
+
+static void marked_remove_copy(void *removal, const struct lb_assignment *a)
+{
+	struct removal *r = removal;
+	LB_NETLINK_REQUEST buf[128];
+	struct ifaddrmsg *m;
+	struct nlmsghdr *n;
+	int err;
+
+	if (a->ifindex == LOOPBACK || !lb_addr_equal(&a->addr, &r->addr) ||
+	    a->network.bits != 8 * marked_len(&r->addr))
+		return;
+	n = lb_netlink_request(buf, RTM_DELADDR, NLM_F_ACK);
+	m = mnl_nlmsg_put_extra_header(n, sizeof(*m));
+	*m = (struct ifaddrmsg){.ifa_family = a->network.family,
+				.ifa_prefixlen = a->network.bits,
+				.ifa_index = a->ifindex};
+	mnl_attr_put(n, IFA_LOCAL, marked_len(&r->addr), marked_bytes(&r->addr));
+	err = lb_netlink_ask(NETLINK_ROUTE, n, NULL, NULL);
+	if (err && err != -EADDRNOTAVAIL)
+		r->err = err;
+}
+
+int lb_marked_remove_copies(const struct lb_addr *addr)
+{
+	struct removal r = {*addr};
+
+	return lb_host_each_assignment(marked_remove_copy, &r) ?: r.err;
 }

@@ -19,5 +19,10 @@ int lb_marked_each(enum lb_marked_list list, uint32_t mark,
 /* Adds or removes an entry. Needs CAP_NET_ADMIN. 0, also if nothing was to do, or -errno. */
 int lb_marked_set(enum lb_marked_list list, uint32_t mark, const struct lb_addr *addr,
 		  bool present);
+/*
+ * Removes <addr> from each interface but lo that has it as a network of its own, as a keepalived
+ * leaves it when it is killed. Needs CAP_NET_ADMIN. 0 or -errno.
+ */
+int lb_marked_remove_copies(const struct lb_addr *addr);
 
 #endif

@@ -178,6 +178,24 @@ int lb_netlink_ifaces(struct lb_netlink_iface *ret, size_t max)
 	return r ? r : (int)to.count;
 }
 
+int lb_netlink_iface(uint32_t ifindex, struct lb_netlink_iface *ret)
+{
+	struct ifaces to = {.all = ret, .max = 1};
+	LB_NETLINK_REQUEST buf[256];
+	struct nlmsghdr *n = lb_netlink_request(buf, RTM_GETLINK, NLM_F_ACK);
+	struct ifinfomsg *m = mnl_nlmsg_put_extra_header(n, sizeof(*m));
+
+	m->ifi_index = (int)ifindex;
+	mnl_attr_put_u32(n, IFLA_EXT_MASK, RTEXT_FILTER_SKIP_STATS);
+	return lb_netlink_ask(NETLINK_ROUTE, n, netlink_on_link, &to);
+}
+
+bool lb_netlink_is_plain_name(const char *name)
+{
+	return !name[strspn(name,
+			    "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-")];
+}
+
 struct addresses {
 	void (*fn)(void *arg, const struct lb_addr *addr);
 	void *arg;

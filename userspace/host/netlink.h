@@ -40,6 +40,10 @@ struct lb_netlink_iface {
  * beyond <max> are left out.
  */
 int lb_netlink_ifaces(struct lb_netlink_iface *ret, size_t max);
+/* The same for one interface, but without <addressed>. Returns 0 or -errno. */
+int lb_netlink_iface(uint32_t ifindex, struct lb_netlink_iface *ret);
+/* Whether the name has no character that means something to keepalived or to the shell. */
+bool lb_netlink_is_plain_name(const char *name);
 
 /*
  * Hands every address of this host to <fn>, with port 0. Addresses of lo are included, and an
