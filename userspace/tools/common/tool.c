@@ -2,6 +2,7 @@
 /* See tool.h. These functions print nothing: the tools know what an error means, and report it. */
 #include "tools/common/tool.h"
 
+#include <cap-ng.h>
 #include <ctype.h>
 #include <errno.h>
 #include <netinet/tcp.h>
@@ -34,6 +35,13 @@ int lb_tool_listen(const struct lb_addr *addr)
 	if (listen(fd, SOMAXCONN) < 0)
 		return -errno;
 	return LB_TAKE_FD(fd);
+}
+
+bool lb_tool_use_net_admin(void)
+{
+	return !capng_get_caps_process() &&
+	       !capng_update(CAPNG_ADD, CAPNG_EFFECTIVE, CAP_NET_ADMIN) &&
+	       !capng_apply(CAPNG_SELECT_CAPS);
 }
 
 void lb_tool_close(struct lb_loop *loop, struct lb_watch *w)

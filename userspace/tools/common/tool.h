@@ -6,6 +6,7 @@
 #ifndef LB_TOOLS_TOOL_H
 #define LB_TOOLS_TOOL_H
 
+#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/addr.h"
@@ -63,6 +64,12 @@ int lb_tool_parse_size(const char *text, uint64_t *ret);
 
 /* Parses a decimal number from <min> to <max>. Returns 0, or -EINVAL with *ret untouched. */
 int lb_tool_parse_number(const char *text, uint64_t min, uint64_t max, uint64_t *ret);
+
+/*
+ * Makes CAP_NET_ADMIN effective. In the image it comes from the program's file, and is only
+ * permitted. False: the process lacks it.
+ */
+bool lb_tool_use_net_admin(void);
 
 /*
  * Ends the watch and closes its descriptor, which must have no other copy. The descriptor may be
