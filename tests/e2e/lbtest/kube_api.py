@@ -20,10 +20,12 @@ from .process import PATIENCE, wait_until
 HOST, PORT = BACKEND_ADDR[4], 6443
 OWN_NAMESPACE = "layer4-lb"
 NAMESPACES = ("default", "other", "n" * 63)
-# The first two have the rights that lb-kube needs in a cluster. The third may also read Nodes.
+# These have the rights of the manifests. The last one has those of 56a4a95e, without Nodes.
 TOKEN, NEXT_TOKEN, OUTSIDE_TOKEN = "first-secret", "next-secret", "outside-secret"
+RELEASED_TOKEN = "released-secret"
 _TOKENS = (f"admin,admin,0,system:masters\n{TOKEN},inside,1,lb-kube\n"
-           f"{NEXT_TOKEN},inside,1,lb-kube\n{OUTSIDE_TOKEN},outside,2,lb-kube\n")
+           f"{NEXT_TOKEN},inside,1,lb-kube\n{OUTSIDE_TOKEN},outside,2,lb-kube\n"
+           f"{RELEASED_TOKEN},released,3,lb-kube\n")
 _GROUPS = {"endpointslices": "discovery.k8s.io", "leases": "coordination.k8s.io",
            **dict.fromkeys(("clusterroles", "clusterrolebindings", "rolebindings"),
                            "rbac.authorization.k8s.io")}
@@ -85,7 +87,9 @@ class Api:
             "services": "list watch", "endpointslices": "list watch", "services/status": "patch",
             "events": "create"})
         self._grant("leases", group, OWN_NAMESPACE, {"leases": "list watch create update delete"})
-        self._grant("nodes", {"kind": "User", "name": "outside"}, None, {"nodes": "list watch"})
+        self._grant("secrets", group, OWN_NAMESPACE, {"secrets": "get patch"})
+        for user in ("inside", "outside"):
+            self._grant(user, {"kind": "User", "name": user}, None, {"nodes": "list watch"})
 
     def _grant(self, name, subject, namespace, rights):
         self.create("clusterroles", {"metadata": {"name": name}, "rules": [

@@ -10,6 +10,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "tools/lb-kube/capacity.h"
+#include "tools/lb-kube/notices.h"
 #include "tools/lb-kube/rules.h"
 
 /* Changes are collected for as long as the last reload took, within these bounds. */
@@ -176,6 +177,7 @@ static void agent_review(struct lb_kube_agent *a, bool ready)
 	a->review_ms = lb_clock_ms() + REVIEW_MS;
 	a->scan |= a->has_blocks || a->absent || access(a->store->options->output, F_OK);
 	lb_kube_network_repair(&a->network, ready);
+	lb_kube_notices_exchange(a->store, a->network.trouble);
 }
 
 void lb_kube_agent_run(struct lb_kube_agent *a)

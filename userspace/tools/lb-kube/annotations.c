@@ -169,7 +169,30 @@ static const char *annotations_why_unused(const struct lb_kube_service *s, const
 			       ? "no port has the check, rate limit or queue that it belongs to"
 			       : "no port has the protocol that it is for";
 	}
-	return strcmp(name, LB_KUBE_ADDRESSES) ? "it is unknown" : NULL;
+	if (!strcmp(name, LB_KUBE_ADDRESSES) || !strcmp(name, LB_KUBE_SHARING_KEY))
+		return NULL;
+	return "it is unknown";
+}
+
+/* MetalLB itself writes ip-allocated-from-pool, so that is no wish of the author. */
+static void annotations_check_metallb(struct lb_kube_service *s)
+{
+	const json_t *value;
+	const char *name;
+
+	json_object_foreach (json_object_get(s->object, "metallb"), name, value) {
+		const char *end = strchr(name, '/') + 1;
+
+		if (strcmp(end, LB_KUBE_METALLB_ADDRESSES) &&
+		    strcmp(end, LB_KUBE_METALLB_SHARING_KEY) &&
+		    strcmp(end, "ip-allocated-from-pool"))
+			lb_kube_complain(
+				s, LB_KUBE_STEP_SPEC, "InvalidAnnotation", "%s is ignored: %s",
+				name,
+				strcmp(end, "address-pool")
+					? "layer4-lb has nothing like it"
+					: "there is one pool; ask for an address of it instead");
+	}
 }
 
 void lb_kube_annotations_check_names(struct lb_kube_service *s, const bool has[2])
@@ -183,4 +206,5 @@ void lb_kube_annotations_check_names(struct lb_kube_service *s, const bool has[2
 		if (why)
 			annotations_refuse(s, &(struct annotation){name}, why);
 	}
+	annotations_check_metallb(s);
 }

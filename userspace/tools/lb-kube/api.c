@@ -7,7 +7,7 @@
 
 #include "base/clock.h"
 #include "base/log.h"
-#include "base/regular_file.h"
+#include "tools/common/text_file.h"
 
 #define BODY_MAX          (16u << 20) /* etcd stores objects of up to 1.5 MiB */
 #define TOKEN_MAX         16384
@@ -149,10 +149,8 @@ static void api_add_header(struct lb_kube_request *r, const char *name, const ch
 static bool api_add_token(struct lb_kube_request *r)
 {
 	LB_AUTO_FREE char *path = lb_kube_format("%s/token", r->api->options->credentials);
-	LB_AUTO_CLOSE int fd = lb_regular_file_open(path);
-	char token[TOKEN_MAX] = "";
-	size_t len = 0;
-	int err = fd < 0 ? fd : lb_read_all(fd, token, sizeof(token) - 1, &len);
+	char token[TOKEN_MAX];
+	int err = lb_text_file_read(path, token, sizeof(token));
 
 	token[strcspn(token, " \t\r\n")] = '\0';
 	if (err || !*token) {

@@ -4,6 +4,7 @@
 
 #include "base/clock.h"
 #include "base/log.h"
+#include "host/fence.h"
 #include "host/listening.h"
 #include "tools/lb-kube/output.h"
 
@@ -86,8 +87,31 @@ static void blocks_try_port(struct lb_kube_service *s, const struct lb_kube_rule
 		blocks_add_busy(s, r);
 }
 
+static void blocks_on_fenced_port(void *blocks, const struct lb_fence_port *p)
+{
+	const struct lb_kube_blocks *b = blocks;
+
+	json_object_set(b->served[p->protocol == IPPROTO_UDP], LB_KUBE_ADDR(&p->addr), json_true());
+}
+
+/* With `listen_via`, a rule needs only that port. Its sockets do not show whose they are. */
+static void blocks_check_listen_port(struct lb_kube_service *s, const struct lb_kube_rule *r,
+				     const json_t *busy, uint16_t port)
+{
+	struct lb_addr any = {.in6.sin6_family = r->listen.sa.sa_family};
+	char why[80];
+
+	lb_addr_set_port(&any, port);
+	if (!blocks_is_busy(busy, &any))
+		return;
+	snprintf(why, sizeof(why), "a program has the port %u; choose another --listen-port", port);
+	blocks_add(s, r, "PortBusy", why, BUSY_MS);
+}
+
 void lb_kube_blocks_scan(struct lb_kube_blocks *b, bool absent)
 {
+	const struct lb_kube_options *o = b->store->options;
+
 	for (int udp = 0; udp < 2; udp++) {
 		json_auto_t *busy = json_object();
 		int err;
@@ -103,12 +127,16 @@ void lb_kube_blocks_scan(struct lb_kube_blocks *b, bool absent)
 		for (struct lb_kube_cursor at = {b->store}; !err && lb_kube_next_rule(&at);) {
 			if (at.rule->udp != udp)
 				continue;
-			if (blocks_is_busy(busy, &at.rule->listen))
+			if (o->listen_port)
+				blocks_check_listen_port(at.service, at.rule, busy, o->listen_port);
+			else if (blocks_is_busy(busy, &at.rule->listen))
 				blocks_add_busy(at.service, at.rule);
 			else if (absent && !blocks_is_served(b, at.rule))
 				blocks_try_port(at.service, at.rule);
 		}
 	}
+	if (o->listen_port && b->served[0] && b->served[1])
+		(void)lb_fence_each_port(o->fence, blocks_on_fenced_port, b);
 }
 
 /* --- refusals --------------------------------------------------------------------------------- */

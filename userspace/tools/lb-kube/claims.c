@@ -27,29 +27,56 @@ static bool claims_take(json_t *map, const char *key, const char *owner)
 	return !first || !strcmp(first, owner);
 }
 
-static bool claims_take_address(struct lb_kube_claims *c, const struct lb_addr *addr,
-				const char *namespace)
+static bool claims_agree(const json_t *holders, const char *namespace, const char *key)
 {
-	return lb_kube_pool_has(&c->store->options->pool, addr) &&
-	       claims_take(c->addresses, LB_KUBE_HOST(addr), namespace);
+	return !holders || (*namespace && lb_kube_is(holders, "namespace", namespace)) ||
+	       (*key && lb_kube_is(holders, "key", key));
 }
 
+static bool claims_take_address(struct lb_kube_claims *c, const struct lb_addr *addr,
+				const char *namespace, const char *key)
+{
+	const json_t *holders = json_object_get(c->addresses, LB_KUBE_HOST(addr));
+
+	if (!lb_kube_pool_has(&c->store->options->pool, addr) ||
+	    !claims_agree(holders, namespace, key))
+		return false;
+	if (holders && !lb_kube_is(holders, "namespace", namespace))
+	namespace = "";
+	if (holders && !lb_kube_is(holders, "key", key))
+		key = "";
+	json_object_set_new(c->addresses, LB_KUBE_HOST(addr),
+			    json_pack("{s:s,s:s}", "namespace", namespace, "key", key));
+	return true;
+}
+
+static void claims_take_port(struct lb_kube_claims *c, const struct lb_kube_service *s,
+			     const struct lb_addr *addr, const struct lb_kube_port *port)
+{
+	char key[KEY_MAX];
+
+	if (!claims_take(c->ports, claims_key(c, addr, port, key), s->key))
+		claims_take(lb_kube_child(c->doubles, s->key), LB_KUBE_HOST(addr), "");
+}
+
+/* Other load balancers list no ports. Their Service is served before its status has changed. */
 static void claims_take_ports(struct lb_kube_claims *c, const struct lb_kube_service *s,
 			      const json_t *entry)
 {
 	const struct lb_addr addr = lb_kube_ip(lb_kube_text(entry, "ip"));
-	char key[KEY_MAX];
 	const json_t *p;
 
-	if (claims_have_pool(c) && !claims_take_address(c, &addr, s->namespace))
+	if (claims_have_pool(c) && !claims_take_address(c, &addr, s->namespace, s->sharing_key))
 		return;
-	lb_kube_each (p, json_object_get(entry, "ports")) {
-		const struct lb_kube_port port = {.number = lb_kube_port(p, "port"),
-						  .udp = lb_kube_is(p, "protocol", "UDP")};
-
-		if (!claims_take(c->ports, claims_key(c, &addr, &port, key), s->key))
-			claims_take(lb_kube_child(c->doubles, s->key), LB_KUBE_HOST(&addr), "");
+	if (lb_kube_ingress_is_foreign(c->store->options, entry)) {
+		for (size_t i = 0; i < s->ports_count && claims_have_pool(c); i++)
+			claims_take_port(c, s, &addr, &s->ports[i]);
+		return;
 	}
+	lb_kube_each (p, json_object_get(entry, "ports"))
+		claims_take_port(c, s, &addr,
+				 &(struct lb_kube_port){.number = lb_kube_port(p, "port"),
+							.udp = lb_kube_is(p, "protocol", "UDP")});
 }
 
 /* The addresses of the nodes all have the same ports. */
@@ -58,6 +85,22 @@ void lb_kube_claims_add(struct lb_kube_claims *c, const struct lb_kube_service *
 {
 	for (int i = 0; i < (claims_have_pool(c) ? LB_KUBE_FAMILIES : 1); i++)
 		claims_take_ports(c, s, json_array_get(ingress, i));
+}
+
+/* In the order in which their keys have changed, so that a guest cannot push its host out. */
+static void claims_add_services(struct lb_kube_claims *c)
+{
+	for (uint64_t turn = 0, next; turn != UINT64_MAX; turn = next) {
+		next = UINT64_MAX;
+		for (size_t i = 0; i < c->store->count; i++) {
+			const struct lb_kube_service *s = c->store->services[i];
+
+			if (s->rekeyed == turn)
+				lb_kube_claims_add(c, s, lb_kube_service_ingress(s));
+			else if (s->rekeyed > turn && s->rekeyed < next)
+				next = s->rekeyed;
+		}
+	}
 }
 
 struct lb_kube_claims lb_kube_claims_read(const struct lb_kube_store *store)
@@ -72,16 +115,14 @@ struct lb_kube_claims lb_kube_claims_read(const struct lb_kube_store *store)
 			const struct lb_addr addr = lb_kube_member_address(value, f);
 
 			claims_take(c.hosts, LB_KUBE_HOST(&addr), "");
-			claims_take_address(&c, &addr, "");
+			claims_take_address(&c, &addr, "", "");
 		}
-	for (size_t i = 0; i < store->count; i++)
-		lb_kube_claims_add(&c, store->services[i],
-				   lb_kube_service_ingress(store->services[i]));
+	claims_add_services(&c);
 	json_object_foreach (store->foreign, key, value)
 		lb_kube_each (entry, value) {
 			const struct lb_addr addr = lb_kube_ip(lb_kube_text(entry, "ip"));
 
-			claims_take_address(&c, &addr, "");
+			claims_take_address(&c, &addr, "", "");
 		}
 	return c;
 }
@@ -94,9 +135,16 @@ void lb_kube_claims_free(struct lb_kube_claims *c)
 	json_decref(c->hosts);
 }
 
-const char *lb_kube_claims_namespace(const struct lb_kube_claims *c, const struct lb_addr *addr)
+bool lb_kube_claims_is_free(const struct lb_kube_claims *c, const struct lb_addr *addr)
 {
-	return json_string_value(json_object_get(c->addresses, LB_KUBE_HOST(addr)));
+	return !json_object_get(c->addresses, LB_KUBE_HOST(addr));
+}
+
+bool lb_kube_claims_admit(const struct lb_kube_claims *c, const struct lb_kube_service *s,
+			  const struct lb_addr *addr)
+{
+	return claims_agree(json_object_get(c->addresses, LB_KUBE_HOST(addr)), s->namespace,
+			    s->sharing_key);
 }
 
 const char *lb_kube_claims_owner(const struct lb_kube_claims *c, const struct lb_addr *addr,

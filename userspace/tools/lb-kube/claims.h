@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Which Service has which address and port, as the lists `ingress` in their status say. That is the
- * only record. If two lists contradict each other, the older Service wins. Without a pool, a port
- * is claimed on all addresses. Pure.
+ * only record. If two lists contradict each other, the older Service wins, unless it has caused that
+ * by a change of its sharing key. Without a pool, a port is claimed on all addresses. Pure.
  */
 #ifndef LB_TOOLS_KUBE_CLAIMS_H
 #define LB_TOOLS_KUBE_CLAIMS_H
@@ -11,8 +11,12 @@
 
 struct lb_kube_claims {
 	const struct lb_kube_store *store;
-	json_t *addresses; /* of the pool -> namespace; "": a member or a foreign Service has it */
-	json_t *ports;     /* -> key of a Service */
+	/*
+	 * An address of the pool -> the namespace and the sharing key that all its Services have in
+	 * common, or "". Both are "" if a member or a Service of another class has it.
+	 */
+	json_t *addresses;
+	json_t *ports; /* -> key of a Service */
 	/* The key of a Service -> the set of addresses where another one has a port of it. */
 	json_t *doubles;
 	json_t *hosts; /* the set of the members' addresses */
@@ -24,8 +28,10 @@ void lb_kube_claims_free(struct lb_kube_claims *c);
 void lb_kube_claims_add(struct lb_kube_claims *c, const struct lb_kube_service *s,
 			const json_t *ingress);
 
-/* The namespace that has <addr>; NULL: it is free. */
-const char *lb_kube_claims_namespace(const struct lb_kube_claims *c, const struct lb_addr *addr);
+bool lb_kube_claims_is_free(const struct lb_kube_claims *c, const struct lb_addr *addr);
+/* Whether <addr> is free, or all its Services agree to share it with <s>. */
+bool lb_kube_claims_admit(const struct lb_kube_claims *c, const struct lb_kube_service *s,
+			  const struct lb_addr *addr);
 /* The key of the Service that has <port> at <addr>; NULL: it is free. */
 const char *lb_kube_claims_owner(const struct lb_kube_claims *c, const struct lb_addr *addr,
 				 const struct lb_kube_port *port);

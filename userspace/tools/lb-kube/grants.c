@@ -14,8 +14,10 @@ struct grants {
 	struct lb_kube_claims claims;
 	int rounds[LB_KUBE_FAMILIES];   /* how often the search has reached the end of the pool */
 	struct lb_kube_endpoints hosts; /* the addresses of the members that are ready */
-	struct lb_port_set targets[2];  /* by `udp`: ports at which pods listen on those hosts */
-	bool pools_differ;              /* between the members, as during an update */
+	struct lb_kube_endpoints excluded; /* the same for those that are to attract no clients */
+	bool all_excluded;
+	struct lb_port_set targets[2]; /* by `udp`: ports at which pods listen on those hosts */
+	bool pools_differ;             /* between the members, as during an update */
 };
 
 static bool grants_is_available(const struct grants *g, const struct lb_kube_service *s,
@@ -65,8 +67,8 @@ static const char *grants_obstacle(const struct grants *g, const struct lb_kube_
 {
 	if (!lb_kube_pool_has(&g->store->options->pool, addr))
 		return "it is not in the pool";
-	if (strcmp(lb_kube_claims_namespace(&g->claims, addr) ?: s->namespace, s->namespace))
-		return "it is in use elsewhere";
+	if (!lb_kube_claims_admit(&g->claims, s, addr))
+		return "it is in use elsewhere, without the same sharing key";
 	return NULL;
 }
 
@@ -83,6 +85,25 @@ static const char *grants_obstacle_to_move(const struct grants *g, const struct 
 				   : "another Service has the same ports there";
 }
 
+/* Finds the address of a Service with the same sharing key, at which <s> gets all its ports. */
+static bool grants_find_shared(const struct grants *g, const struct lb_kube_service *s, int family,
+			       struct lb_addr *ret)
+{
+	const json_t *holders;
+	const char *text;
+
+	json_object_foreach (g->claims.addresses, text, holders) {
+		bool fits = *s->sharing_key && lb_kube_is(holders, "key", s->sharing_key);
+
+		*ret = lb_kube_ip(fits ? text : NULL);
+		for (size_t i = 0; i < s->ports_count && fits; i++)
+			fits = grants_is_available(g, s, ret, &s->ports[i]);
+		if (fits && lb_kube_family(ret) == family)
+			return true;
+	}
+	return false;
+}
+
 /* The search goes round the pool, because clients may still know an address that was just freed. */
 static bool grants_find_free(struct grants *g, int family, struct lb_addr *ret)
 {
@@ -90,7 +111,7 @@ static bool grants_find_free(struct grants *g, int family, struct lb_addr *ret)
 
 	for (; g->rounds[family] < 2; g->rounds[family]++, *at = (struct lb_kube_pool_cursor){0})
 		while (lb_kube_pool_next(&g->store->options->pool, family, at))
-			if (!lb_kube_claims_namespace(&g->claims, &at->addr)) {
+			if (lb_kube_claims_is_free(&g->claims, &at->addr)) {
 				*ret = at->addr;
 				return true;
 			}
@@ -116,7 +137,7 @@ static bool grants_choose(struct grants *g, struct lb_kube_service *s, int famil
 		return true;
 	if (asks || !s->ports_count)
 		return false;
-	if (grants_find_free(g, family, ret))
+	if (grants_find_shared(g, s, family, ret) || grants_find_free(g, family, ret))
 		return true;
 	grants_complain(s, "NoAddress", "the pool has no free IPv%d address", family ? 6 : 4);
 	return false;
@@ -173,7 +194,12 @@ static void grants_read_members(struct grants *g)
 	const json_t *member;
 	const char *name;
 
+	g->all_excluded = json_object_size(g->store->members);
 	json_object_foreach (g->store->members, name, member) {
+		struct lb_kube_endpoints *to =
+			lb_kube_member_is_excluded(member) ? &g->excluded : &g->hosts;
+
+		g->all_excluded &= lb_kube_member_is_excluded(member);
 		g->pools_differ |=
 			!lb_kube_is(member, LB_KUBE_MEMBER_POOL, g->store->options->pool_text);
 		for (int f = 0; f < LB_KUBE_FAMILIES; f++) {
@@ -183,8 +209,14 @@ static void grants_read_members(struct grants *g)
 
 			if (host.addr.sa.sa_family &&
 			    lb_kube_is(member, LB_KUBE_MEMBER_READY, "true"))
-				LB_KUBE_APPEND(g->hosts.all, g->hosts.count, host);
+				LB_KUBE_APPEND(to->all, to->count, host);
 		}
+	}
+	/* An empty list would give up the Services' ports. */
+	if (!g->hosts.count) {
+		lb_kube_endpoints_free(&g->hosts);
+		g->hosts = g->excluded;
+		g->excluded = (struct lb_kube_endpoints){0};
 	}
 	lb_kube_endpoints_select(&g->hosts, "", false);
 }
@@ -211,6 +243,33 @@ static bool grants_is_disputed(const struct grants *g, const struct lb_kube_serv
 	return false;
 }
 
+/*
+ * A Service without a class may belong to another load balancer. It is ours if its address is in
+ * our pool, or if it asks for one that is.
+ */
+static bool grants_belongs_elsewhere(const struct grants *g, struct lb_kube_service *s)
+{
+	const struct lb_kube_pool *pool = &g->store->options->pool;
+	bool elsewhere = s->inherited && !lb_kube_at(s->object, "spec.loadBalancerClass");
+
+	for (int f = 0; f < LB_KUBE_FAMILIES; f++) {
+		const struct lb_addr addr = lb_kube_claimed_address(s, f);
+
+		elsewhere &=
+			!lb_kube_pool_has(pool, &addr) && !lb_kube_pool_has(pool, &s->requested[f]);
+	}
+	if (elsewhere)
+		grants_complain(s, "OtherLoadBalancer",
+				"it is left alone, because another load balancer has given it an "
+				"address that is not in our pool");
+	else if (s->contested)
+		grants_complain(
+			s, "OtherLoadBalancer",
+			"another load balancer overwrites its status; stop that one, or take "
+			"the address out of its pool");
+	return elsewhere;
+}
+
 static void grants_decide_one(struct grants *g, struct lb_kube_service *s)
 {
 	const bool pool = g->store->options->pool.count;
@@ -219,6 +278,12 @@ static void grants_decide_one(struct grants *g, struct lb_kube_service *s)
 	if (s->promise || grants_is_disputed(g, s) || (!pool && !g->hosts.count))
 		return;
 	json_object_clear(s->problems[LB_KUBE_STEP_GRANTS]);
+	if (grants_belongs_elsewhere(g, s))
+		return;
+	if (pool && g->all_excluded)
+		grants_complain(s, "NoNode",
+				"no node attracts its clients: each has the label "
+				"node.kubernetes.io/exclude-from-external-load-balancers");
 	for (int f = 0; f < LB_KUBE_FAMILIES; f++)
 		if (s->families[f])
 			(pool ? grants_from_pool : grants_from_hosts)(g, s, f, ingress);
@@ -249,5 +314,6 @@ void lb_kube_grants_decide(struct lb_kube_store *store)
 				grants_decide_one(&g, s);
 		}
 	lb_kube_endpoints_free(&g.hosts);
+	lb_kube_endpoints_free(&g.excluded);
 	lb_kube_claims_free(&g.claims);
 }

@@ -122,13 +122,17 @@ static void leases_renew_own(struct lb_kube_leases *l, bool ready)
 {
 	const struct lb_kube_options *o = l->store->options;
 
-	if (l->own.written && ready == l->ready && lb_clock_ms() - l->own.sent_ms < MEMBER_RENEW_MS)
+	if (l->own.written && ready == l->ready && l->store->excluded == l->excluded &&
+	    lb_clock_ms() - l->own.sent_ms < MEMBER_RENEW_MS)
 		return;
 	l->ready = ready;
+	l->excluded = l->store->excluded;
 	leases_write(l, &l->own, l->own.name, MEMBER_S,
-		     json_pack("{s:s,s:s,s:s,s:s}", LB_KUBE_MEMBER_NODE, o->node,
+		     json_pack("{s:s,s:s,s:s,s:s,s:o,s:s*}", LB_KUBE_MEMBER_NODE, o->node,
 			       LB_KUBE_MEMBER_ADDRESSES, o->address_text, LB_KUBE_MEMBER_POOL,
-			       o->pool_text, LB_KUBE_MEMBER_READY, ready ? "true" : "false"));
+			       o->pool_text, LB_KUBE_MEMBER_READY, ready ? "true" : "false",
+			       LB_KUBE_MEMBER_PORT, json_sprintf("%u", o->cluster_port),
+			       LB_KUBE_MEMBER_EXCLUDED, l->excluded ? "true" : NULL));
 }
 
 static void leases_on_removed(struct lb_kube_request *r, int status, json_t *answer)

@@ -29,7 +29,7 @@ struct lb_kube_leases {
 	char *path, *selection;
 	struct lb_kube_lease writer, own;
 	uint64_t writer_seen_ms, writes_until_ms;
-	bool ready; /* what the own Lease was last told */
+	bool ready, excluded; /* what the own Lease was last told */
 	struct lb_kube_request removal;
 	uint64_t clock_ms, changed_ms; /* the clock of I3, and the time of its last step */
 	json_t *seen;                  /* member -> that clock at its last change */

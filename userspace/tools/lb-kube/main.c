@@ -16,6 +16,7 @@
 #include "tools/lb-kube/endpoints.h"
 #include "tools/lb-kube/events.h"
 #include "tools/lb-kube/leases.h"
+#include "tools/lb-kube/secret.h"
 #include "tools/lb-kube/writer.h"
 
 #define TICK_MS 50
@@ -32,6 +33,8 @@ struct kube {
 	struct lb_kube_api api;
 	struct lb_kube_watch watches[WATCHES];
 	size_t watches_count;
+	char *own_node; /* the path of that watch */
+	struct lb_kube_secret secret;
 	struct lb_kube_leases leases;
 	struct lb_kube_writer writer;
 	struct lb_kube_events events;
@@ -48,8 +51,10 @@ static void kube_on_signal(int number)
 static void kube_connect(struct kube *k)
 {
 	struct lb_kube_store *store = &k->store;
-	const size_t count = store->options->node_ports ? WATCHES : WATCH_NODES;
-	const struct lb_kube_kind kinds[WATCHES] = {
+	const struct lb_kube_options *o = store->options;
+	const bool heeds_label = *o->node && !o->excluded_nodes;
+	const size_t count = o->node_ports || heeds_label ? WATCHES : WATCH_NODES;
+	struct lb_kube_kind kinds[WATCHES] = {
 		[WATCH_SERVICES] = {"watch Services", "/api/v1/services?",
 				    lb_kube_store_reduce_service, lb_kube_store_set_service, store},
 		[WATCH_SLICES] = {"watch EndpointSlices", SLICES, lb_kube_endpoints_reduce,
@@ -58,15 +63,22 @@ static void kube_connect(struct kube *k)
 				 lb_kube_store_set_node, store},
 	};
 
-	lb_kube_api_open(&k->api, store->options);
+	k->own_node = lb_kube_format("/api/v1/nodes?fieldSelector=metadata.name%%3D%s&", o->node);
+	if (heeds_label)
+		kinds[WATCH_NODES] = (struct lb_kube_kind){
+			"watch the labels of its Node", k->own_node, lb_kube_store_reduce_own_node,
+			lb_kube_store_set_own_node,     store,       .optional = true};
+	lb_kube_api_open(&k->api, o);
+	lb_kube_secret_open(&k->secret, &k->api);
 	k->watches_count = count;
 	for (size_t i = 0; i < count; i++)
 		lb_kube_watch_open(&k->watches[i], &k->api, kinds[i]);
 	lb_kube_leases_open(&k->leases, &k->api, store, k->agent.output.identity);
 	lb_kube_writer_open(&k->writer, store, &k->watches[WATCH_SERVICES]);
 	lb_kube_events_open(&k->events, &k->api, store);
-	lb_info("lb-kube " LB_VERSION " reads Services of the class %s from %s; its Lease is %s",
-		store->options->class, store->options->server, k->leases.own.name);
+	lb_info("lb-kube " LB_VERSION " reads Services of the class %s%s from %s; its Lease is %s",
+		o->class, o->default_class ? " and without a class" : "", o->server,
+		k->leases.own.name);
 }
 
 static void kube_disconnect(struct kube *k)
@@ -76,13 +88,16 @@ static void kube_disconnect(struct kube *k)
 	for (size_t i = 0; i < k->watches_count; i++)
 		lb_kube_watch_close(&k->watches[i]);
 	lb_kube_leases_close(&k->leases, lb_kube_agent_is_ready(&k->agent));
+	lb_kube_secret_close(&k->secret);
 	lb_kube_api_close(&k->api);
+	free(k->own_node);
 }
 
 static void kube_step(struct kube *k)
 {
-	bool complete = lb_kube_leases_has_joined(&k->leases);
+	bool complete = lb_kube_leases_has_joined(&k->leases) && k->secret.done;
 
+	lb_kube_secret_run(&k->secret);
 	for (size_t i = 0; i < k->watches_count; i++) {
 		lb_kube_watch_run(&k->watches[i]);
 		complete = complete && k->watches[i].lists;
@@ -98,7 +113,7 @@ static void kube_step(struct kube *k)
 	lb_log_flush();
 }
 
-static int kube_run(const struct lb_kube_options *o)
+static int kube_run(struct lb_kube_options *o)
 {
 	struct kube k = {0};
 	int err;
@@ -108,6 +123,11 @@ static int kube_run(const struct lb_kube_options *o)
 	signal(SIGINT, kube_on_signal);
 	lb_kube_store_open(&k.store, o);
 	err = lb_kube_agent_open(&k.agent, &k.store);
+	if (!err && o->listen_port && lb_fence_misses_wildcards()) {
+		lb_warn("the kernel lacks nft_socket, so Services cannot have the ports of this "
+			"host");
+		lb_kube_options_bind_own_ports(o);
+	}
 	if (!err) {
 		kube_connect(&k);
 		while (!stopped)

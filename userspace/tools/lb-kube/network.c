@@ -2,22 +2,36 @@
 /* See network.h. An address must never be on lo without its fence. */
 #include "tools/lb-kube/network.h"
 
-#include <cap-ng.h>
-
 #include "base/clock.h"
+#include "base/hash.h"
 #include "base/log.h"
+#include "host/arp.h"
 #include "host/conntrack_nat.h"
 #include "host/listening.h"
 #include "host/marked.h"
+#include "tools/common/tool.h"
 
 /* The connections of a removed rule drain for 30 s by default, and need their address. */
 #define UNUSED_MS 40000u
 /* The next node has to announce an address before this one withdraws it. */
 #define UNWANTED_MS 2000u
 
+#define ADDRESSES "all addresses and routes of the pool"
+#define FENCE     "the table of nftables, which the pool needs"
+
 static void network_collect(void *set, const struct lb_addr *addr)
 {
 	json_object_set(set, LB_KUBE_HOST(addr), json_true());
+}
+
+/* The fence ends with an address on lo, so a copy that keepalived has left must not outlast it. */
+static int network_set_one(const struct lb_kube_network *n, enum lb_marked_list list,
+			   const struct lb_addr *addr, bool present)
+{
+	const bool copies = *n->options->announcer && list == LB_MARKED_ON_LO && !present;
+
+	return (copies ? lb_marked_remove_copies(addr) : 0)
+		       ?: lb_marked_set(list, n->options->table, addr, present);
 }
 
 /* Sets those addresses of <some> that are not in <except>. Returns 0 or the first -errno. */
@@ -30,9 +44,8 @@ static int network_set(const struct lb_kube_network *n, enum lb_marked_list list
 
 	json_object_foreach (some, text, value) {
 		const struct lb_addr addr = lb_kube_ip(text);
-		int err = json_object_get(except, text)
-				  ? 0
-				  : lb_marked_set(list, n->options->table, &addr, present);
+		int err = json_object_get(except, text) ? 0
+							: network_set_one(n, list, &addr, present);
 
 		first = first ?: err;
 	}
@@ -40,11 +53,16 @@ static int network_set(const struct lb_kube_network *n, enum lb_marked_list list
 }
 
 /* Only a node has the DNAT rules of hostPorts and externalIPs, and conntrack anyway. */
-static int network_fence(const struct lb_kube_network *n, json_t *on_lo, bool yields)
+static int network_fence(struct lb_kube_network *n, json_t *on_lo, bool yields)
 {
-	LB_AUTO_FREE char *table = lb_kube_format("lb-kube-%u", n->options->table);
-	struct lb_fence f = {table, .open = n->open, .open_count = n->open_count,
-			     .bars_dnat = *n->options->node, .yields = yields};
+	struct lb_fence f = {n->options->fence,
+			     .open = n->open,
+			     .open_count = n->open_count,
+			     .closed = n->closed,
+			     .closed_count = n->closed_count,
+			     .bars_wildcards = n->options->listen_port,
+			     .bars_dnat = *n->options->node,
+			     .yields = yields};
 	json_auto_t *all = json_copy(n->addresses);
 	const json_t *value;
 	const char *text;
@@ -138,26 +156,46 @@ static void network_reclaim_clients(struct lb_kube_network *n)
 	lb_kube_replace(&n->reclaimed, ports);
 }
 
+/* Returns <err>. */
+static int network_note(struct lb_kube_network *n, int err, const char *what)
+{
+	char trouble[sizeof(n->trouble)];
+
+	if (!err || err == -EINTR)
+		return err;
+	snprintf(trouble, sizeof(trouble), "cannot set up %s: %s", what, strerror(-err));
+	if (strcmp(trouble, n->trouble))
+		lb_err("%s", trouble);
+	strcpy(n->trouble, trouble);
+	return err;
+}
+
+static int network_hide_from_arp(const struct lb_kube_network *n)
+{
+	const struct lb_kube_options *o = n->options;
+
+	return *o->announcer ? lb_arp_hide_loopback(o->table, &o->address[0]) : 0;
+}
+
 void lb_kube_network_repair(struct lb_kube_network *n, bool in_charge)
 {
 	json_auto_t *on_lo = json_object();
-	int err, fence_err;
+	int err;
 
 	if (!n->addresses)
 		return;
-	err = lb_marked_each(LB_MARKED_ON_LO, n->options->table, network_collect, on_lo);
-	fence_err = err ? 0 : network_fence(n, on_lo, !in_charge);
-	err = err ?: fence_err;
-	if (!err && in_charge)
-		err = network_hold(n, on_lo);
-	if (!fence_err && in_charge && *n->options->node)
+	err = network_note(
+		n, lb_marked_each(LB_MARKED_ON_LO, n->options->table, network_collect, on_lo),
+		ADDRESSES);
+	err = err ?: network_note(n, network_fence(n, on_lo, !in_charge), FENCE);
+	if (err || !in_charge)
+		return;
+	err = network_note(n, network_hide_from_arp(n), "the settings of ARP");
+	err = err ?: network_note(n, network_hold(n, on_lo), ADDRESSES);
+	if (*n->options->node)
 		network_reclaim_clients(n);
-	if (err && err != n->err && err != -EINTR)
-		lb_err("cannot set up %s: %s",
-		       fence_err ? "the table of nftables, which the pool needs"
-				 : "all addresses and routes of the pool",
-		       strerror(-err));
-	n->err = err;
+	if (!err)
+		n->trouble[0] = '\0';
 }
 
 /* Of the Services that share an address, the oldest one with the policy Local decides. */
@@ -170,8 +208,8 @@ static json_t *network_choose_addresses(const struct lb_kube_store *store)
 		const char *text = LB_KUBE_HOST(&at.rule->listen);
 		const json_t *decided = json_object_get(local, text);
 
-		json_object_set(all, text, json_true());
-		if (at.service->local && !decided)
+		json_object_set(all, text, json_boolean(!store->excluded));
+		if (at.service->local && !decided && !store->excluded)
 			json_object_set(local, text, json_boolean(at.rule->attracts));
 		if (json_is_true(decided) && !at.rule->attracts)
 			lb_kube_complain(at.service, LB_KUBE_STEP_HOST, "NoLocalPod",
@@ -186,21 +224,22 @@ static json_t *network_choose_addresses(const struct lb_kube_store *store)
 /* Returns whether the list has changed. */
 static bool network_list_ports(struct lb_kube_network *n, const struct lb_kube_store *store)
 {
-	LB_AUTO_FREE struct lb_fence_port *was = LB_TAKE_PTR(n->open);
-	const size_t was_count = n->open_count;
-	bool same = true;
+	const uint64_t was = n->ports_hash;
 
-	n->open_count = 0;
+	n->open_count = n->closed_count = n->ports_hash = 0;
 	for (struct lb_kube_cursor at = {store}; lb_kube_next_written(&at);) {
 		const struct lb_fence_port port = {at.rule->listen,
 						   at.rule->udp ? IPPROTO_UDP : IPPROTO_TCP};
+		const char *text = LB_KUBE_ADDR(&port.addr);
 
-		same = same && n->open_count < was_count &&
-		       was[n->open_count].protocol == port.protocol &&
-		       lb_addr_equal(&was[n->open_count].addr, &port.addr);
-		LB_KUBE_APPEND(n->open, n->open_count, port);
+		n->ports_hash = lb_hash_mix(n->ports_hash + lb_hash(text, strlen(text)) +
+					    2u * port.protocol + at.rule->refuses);
+		if (at.rule->refuses)
+			LB_KUBE_APPEND(n->closed, n->closed_count, port);
+		else
+			LB_KUBE_APPEND(n->open, n->open_count, port);
 	}
-	return !same || n->open_count != was_count;
+	return n->ports_hash != was;
 }
 
 void lb_kube_network_follow(struct lb_kube_network *n, const struct lb_kube_store *store)
@@ -217,6 +256,7 @@ void lb_kube_network_follow(struct lb_kube_network *n, const struct lb_kube_stor
 struct users {
 	const json_t *addresses;
 	uid_t daemon;
+	uint16_t listen_port;
 	bool found;
 };
 
@@ -224,13 +264,14 @@ static void network_on_socket(void *arg, const struct lb_addr *addr, uid_t uid)
 {
 	struct users *u = arg;
 
-	u->found |= uid == u->daemon && json_object_get(u->addresses, LB_KUBE_HOST(addr));
+	u->found |= uid == u->daemon && (json_object_get(u->addresses, LB_KUBE_HOST(addr)) ||
+					 (u->listen_port && lb_addr_port(addr) == u->listen_port));
 }
 
 void lb_kube_network_clear(struct lb_kube_network *n, uid_t daemon)
 {
 	json_auto_t *on_lo = json_object(), *all = json_copy(n->addresses) ?: json_object();
-	struct users users = {all, daemon};
+	struct users users = {all, daemon, n->options->listen_port};
 	int err;
 
 	if (!n->options->pool.count)
@@ -245,20 +286,15 @@ void lb_kube_network_clear(struct lb_kube_network *n, uid_t daemon)
 	err = err ?: network_announce(n, NULL);
 	err = err ?: network_set(n, LB_MARKED_ON_LO, on_lo, NULL, false);
 	err = err ?: network_fence(n, NULL, false);
+	err = err ?: lb_arp_restore(n->options->table);
 	if (err)
 		lb_err("cannot remove the addresses of the pool: %s", strerror(-err));
 }
 
-/* In the image, the capability comes from the program's file, and is only permitted. */
 int lb_kube_network_open(struct lb_kube_network *n, const struct lb_kube_options *o)
 {
 	*n = (struct lb_kube_network){.options = o};
-	if (!o->pool.count)
-		return 0;
-	if (capng_get_caps_process() || capng_update(CAPNG_ADD, CAPNG_EFFECTIVE, CAP_NET_ADMIN) ||
-	    capng_apply(CAPNG_SELECT_CAPS))
-		return -EPERM;
-	return 0;
+	return !o->pool.count || lb_tool_use_net_admin() ? 0 : -EPERM;
 }
 
 void lb_kube_network_close(struct lb_kube_network *n)
@@ -268,4 +304,5 @@ void lb_kube_network_close(struct lb_kube_network *n)
 	json_decref(n->unused);
 	json_decref(n->unwanted);
 	free(n->open);
+	free(n->closed);
 }

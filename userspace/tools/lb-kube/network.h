@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Gives this host the addresses of the pool: on lo, behind a fence, and in the routing table from
- * which keepalived or BIRD announce them. All of that outlives lb-kube, as the daemon does.
+ * which keepalived or BIRD announce them. For lb-announce, it first keeps them out of ARP. All of
+ * that outlives lb-kube, as the daemon does.
  */
 #ifndef LB_TOOLS_KUBE_NETWORK_H
 #define LB_TOOLS_KUBE_NETWORK_H
@@ -14,12 +15,13 @@
 struct lb_kube_network {
 	const struct lb_kube_options *options;
 	json_t *addresses; /* -> whether it attracts clients; NULL: no output was in force yet */
-	struct lb_fence_port *open;
-	size_t open_count;
-	json_t *unused;    /* address on lo that no rule has -> since when */
-	json_t *unwanted;  /* the same for a route */
-	json_t *reclaimed; /* the UDP ports whose old entries of DNAT are deleted */
-	int err;           /* of the last attempt */
+	struct lb_fence_port *open, *closed;
+	size_t open_count, closed_count;
+	uint64_t ports_hash; /* of both lists */
+	json_t *unused;      /* address on lo that no rule has -> since when */
+	json_t *unwanted;    /* the same for a route */
+	json_t *reclaimed;   /* the UDP ports whose old entries of DNAT are deleted */
+	char trouble[160];   /* of the last attempt; "": it has succeeded */
 };
 
 /* Returns 0, or -EPERM if there is a pool and the process lacks CAP_NET_ADMIN. */

@@ -2,9 +2,9 @@
 /* See options.h. */
 #include "tools/lb-kube/options.h"
 
-#include <getopt.h>
-
 #include "base/log.h"
+#include "tools/common/announcing.h"
+#include "tools/common/command_line.h"
 #include "tools/common/tool.h"
 
 #define CLASS       "layer4-lb"
@@ -17,7 +17,8 @@
  * program is down.
  */
 #define RESERVED "22,179,2379-2380,4240,4789,5473,6081,6443,8472,10248-10259,30000-32767"
-#define TABLE    "4747"
+#define TABLE    LB_ANNOUNCING_TABLE
+#define LISTEN   "0"
 #define LETTERS  "abcdefghijklmnopqrstuvwxyz0123456789"
 
 const char lb_kube_usage[] =
@@ -30,11 +31,19 @@ const char lb_kube_usage[] =
 	"  --pool LIST            addresses, prefixes and ranges A-B for the Services\n"
 	"                         (default: they share the hosts' own addresses)\n"
 	"  --cluster-key FILE     with --pool: let the daemons pass packets to each other\n"
+	"  --cluster-secret NAME  fill that file from this Secret, and an empty Secret first\n"
+	"  --cluster-port PORT    the UDP port at which the daemons talk (" LB_KUBE_CLUSTER_PORT
+	")\n"
+	"  --listen-port PORT     with --pool: the one port that the daemon binds for all\n"
+	"                         Services (" LISTEN "); with 0 it binds their own ports\n"
+	"  --announcer FOLDER     with --pool: lb-announce runs with this folder\n"
 	"  --table NUMBER         routing table for the addresses to announce (" TABLE ")\n"
 	"  --node-ports           send clients to node ports instead of pods\n"
-	"  --reserved-ports LIST  ports that no Service gets\n"
+	"  --reserved-ports LIST  ports that no Service gets; by default none with --pool, else\n"
 	"      (" RESERVED ")\n"
 	"  --class NAME           the Services' loadBalancerClass (" CLASS ")\n"
+	"  --default-class        also serve Services without a class\n"
+	"  --use-excluded-nodes   ignore this node's label exclude-from-external-load-balancers\n"
 	"  --namespace NAME       namespace for the Leases of lb-kube (" CLASS ")\n"
 	"  --server URL           the API server (default: that of this pod)\n"
 	"  --credentials FOLDER   has the files token and ca.crt\n"
@@ -50,27 +59,24 @@ const char lb_kube_usage[] =
 
 /* Options whose text is needed only here. */
 struct texts {
-	const char *server, *reserved, *table, *level;
+	const char *server, *reserved, *table, *level, *cluster_port, *listen_port;
 };
 
-static bool options_refuse(const char *problem, const char *found)
-{
-	fprintf(stderr, "lb-kube: %s: \"%s\"; see lb-kube --help\n", problem, found);
-	return false;
-}
+#define options_refuse(...) lb_command_line_refuse("lb-kube", __VA_ARGS__)
 
 static bool options_scan(struct lb_kube_options *o, struct texts *t, int argc, char **argv)
 {
-	const struct {
-		const char *name, **text, *otherwise;
-		bool *flag;
-	} all[] = {
+	const struct lb_option all[] = {
 		{"address", &o->address_text, ""},
 		{"node", &o->node, ""},
 		{"pool", &o->pool_text, ""},
 		{"cluster-key", &o->cluster_key, ""},
+		{"cluster-secret", &o->cluster_secret, ""},
+		{"cluster-port", &t->cluster_port, LB_KUBE_CLUSTER_PORT},
+		{"listen-port", &t->listen_port, LISTEN},
+		{"announcer", &o->announcer, ""},
 		{"table", &t->table, TABLE},
-		{"reserved-ports", &t->reserved, RESERVED},
+		{"reserved-ports", &t->reserved, NULL},
 		{"class", &o->class, CLASS},
 		{"namespace", &o->namespace, CLASS},
 		{"server", &t->server, ""},
@@ -80,31 +86,14 @@ static bool options_scan(struct lb_kube_options *o, struct texts *t, int argc, c
 		{"socket", &o->socket, SOCKET},
 		{"log-level", &t->level, "info"},
 		{"node-ports", .flag = &o->node_ports},
+		{"default-class", .flag = &o->default_class},
+		{"use-excluded-nodes", .flag = &o->excluded_nodes},
 		{"ready", .flag = &o->ready},
 		{"help", .flag = &o->help},
 		{"version", .flag = &o->version},
 	};
-	struct option known[LB_ARRAY_SIZE(all) + 1] = {0};
 
-	for (size_t i = 0; i < LB_ARRAY_SIZE(all); i++) {
-		known[i] = (struct option){all[i].name, all[i].text != NULL, NULL, i};
-		if (all[i].text)
-			*all[i].text = all[i].otherwise;
-	}
-	optind = 0;
-	for (int i; (i = getopt_long(argc, argv, ":h", known, NULL)) != -1;) {
-		if (i == 'h')
-			o->help = true;
-		else if (i == ':' || i == '?')
-			return options_refuse(i == ':' ? "option without a value"
-						       : "unknown option",
-					      argv[optind - 1]);
-		else if (all[i].text)
-			*all[i].text = optarg;
-		else
-			*all[i].flag = true;
-	}
-	return optind == argc || options_refuse("expected an option", argv[optind]);
+	return lb_command_line_read("lb-kube", all, LB_ARRAY_SIZE(all), argc, argv);
 }
 
 static bool options_read_server(struct lb_kube_options *o, const char *url)
@@ -147,6 +136,28 @@ static bool options_read_addresses(struct lb_kube_options *o)
 					      LB_KUBE_HOST(&o->address[f]));
 	if (*o->cluster_key && !o->pool.count)
 		return options_refuse("--cluster-key needs --pool", o->cluster_key);
+	if (*o->announcer && !o->pool.count)
+		return options_refuse("--announcer needs --pool", o->announcer);
+	return true;
+}
+
+static bool options_read_ports(struct lb_kube_options *o, const struct texts *t)
+{
+	uint64_t cluster, listen;
+
+	if (lb_tool_parse_number(t->cluster_port, 1, UINT16_MAX, &cluster))
+		return options_refuse("--cluster-port: expected a port", t->cluster_port);
+	if (lb_tool_parse_number(t->listen_port, 0, UINT16_MAX, &listen))
+		return options_refuse("--listen-port: expected a port, or 0", t->listen_port);
+	if (lb_port_set_parse(&o->of_hosts, t->reserved ?: RESERVED))
+		return options_refuse("--reserved-ports: expected a list like 22,8000-8099",
+				      t->reserved);
+	o->cluster_port = cluster;
+	o->listen_port = listen;
+	if (t->reserved)
+		o->reserved = o->of_hosts;
+	if (!listen || !o->pool.count)
+		lb_kube_options_bind_own_ports(o);
 	return true;
 }
 
@@ -181,15 +192,19 @@ bool lb_kube_options_read(struct lb_kube_options *o, int argc, char **argv)
 	if (*o->node && o->node_ports)
 		return options_refuse(
 			"--node-ports is for hosts outside the cluster, without --node", o->node);
-	if (lb_port_set_parse(&o->reserved, t.reserved))
-		return options_refuse("--reserved-ports: expected a list like 22,8000-8099",
-				      t.reserved);
+	if (*o->cluster_secret &&
+	    (!*o->cluster_key || !options_is_name(o->cluster_secret, LETTERS "-.", 253)))
+		return options_refuse("--cluster-secret: expected the name of a Secret, and "
+				      "--cluster-key",
+				      o->cluster_secret);
 	/* The kernel's own tables have lower numbers. */
 	if (lb_tool_parse_number(t.table, 256, INT32_MAX, &table))
 		return options_refuse("--table: expected a number from 256 on", t.table);
 	if (lb_log_level_parse(t.level, &level))
 		return options_refuse("--log-level: expected error, warn, info or debug", t.level);
 	o->table = table;
+	snprintf(o->fence, sizeof(o->fence), "lb-kube-%u", o->table);
 	lb_log_set_level(level);
-	return options_read_addresses(o) && options_read_server(o, t.server);
+	return options_read_addresses(o) && options_read_ports(o, &t) &&
+	       options_read_server(o, t.server);
 }

@@ -8,8 +8,8 @@
 #include <sys/stat.h>
 
 #include "base/hash.h"
+#include "tools/common/text_file.h"
 
-#define CLUSTER_PORT     7946
 #define CLUSTER_NAME_MAX 63
 #define PEERS_MAX        1024u
 #define SHARED_MAX       256u
@@ -35,7 +35,7 @@ static json_t *output_peers(const struct lb_kube_store *store, int family)
 	json_object_foreach (store->members, name, member) {
 		struct lb_addr addr = lb_kube_member_address(member, family);
 
-		lb_addr_set_port(&addr, CLUSTER_PORT);
+		lb_addr_set_port(&addr, lb_kube_member_port(member));
 		if (addr.sa.sa_family)
 			json_object_set(peers, LB_KUBE_ADDR(&addr), json_true());
 	}
@@ -65,7 +65,7 @@ static void output_print_cluster(struct lb_kube_output *out, FILE *to)
 	struct lb_addr own = o->address[family];
 	json_auto_t *cluster = NULL;
 
-	lb_addr_set_port(&own, CLUSTER_PORT);
+	lb_addr_set_port(&own, o->cluster_port);
 	out->peers = out->peers ?: output_peers(out->store, family);
 	cluster = json_pack("{s:s*,s:s,s:O,s:s,s:o}", "name", named ? o->node : NULL, "bind_addr",
 			    LB_KUBE_ADDR(&own), "peers", out->peers, "key_file", o->cluster_key,
@@ -95,23 +95,6 @@ static char *output_print(struct lb_kube_output *out)
 	return lb_kube_must(fclose(to) || failed ? NULL : text);
 }
 
-/* The daemon's user may be able to write to the folder, so no existing file is ever opened. */
-static int output_replace(const char *path, const char *text)
-{
-	LB_AUTO_FREE char *fresh = lb_kube_format("%s~", path);
-	LB_AUTO_FCLOSE FILE *f = NULL;
-	int err;
-
-	unlink(fresh);
-	f = fopen(fresh, "wxe");
-	if (f && !fchmod(fileno(f), 0644) && fputs(text, f) >= 0 && !fflush(f) &&
-	    !rename(fresh, path))
-		return 0;
-	err = -errno;
-	unlink(fresh);
-	return err;
-}
-
 int lb_kube_output_write(struct lb_kube_output *out)
 {
 	const char *path = out->store->options->output;
@@ -120,7 +103,7 @@ int lb_kube_output_write(struct lb_kube_output *out)
 
 	if (out->text && !strcmp(out->text, text) && !access(path, F_OK))
 		return 0;
-	err = output_replace(path, text);
+	err = lb_text_file_replace(path, text, 0644);
 	if (err)
 		return err;
 	free(out->text);
@@ -169,7 +152,7 @@ int lb_kube_output_mark_ready(const struct lb_kube_options *o)
 {
 	LB_AUTO_FREE char *path = lb_kube_format("%s.ready", o->output);
 
-	return access(path, F_OK) ? output_replace(path, "") : 0;
+	return access(path, F_OK) ? lb_text_file_replace(path, "", 0644) : 0;
 }
 
 bool lb_kube_output_is_ready(const struct lb_kube_options *o)

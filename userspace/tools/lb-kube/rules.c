@@ -14,7 +14,12 @@
 /* With more backends, a table of source_hash is ten times as large. */
 #define SMALL_HASH_MAX 655u
 #define WEIGHT_MAX     256u
-#define NAME_LETTERS   "abcdefghijklmnopqrstuvwxyz0123456789.-"
+/*
+ * Without a pool there is no fence, so a rule without backends listens at one of these addresses,
+ * where no client arrives (RFC 7600, RFC 6666). It keeps its open connections, and its port.
+ */
+#define NOWHERE(family) ((family) ? "100::1" : "192.0.0.8")
+#define NAME_LETTERS    "abcdefghijklmnopqrstuvwxyz0123456789.-"
 
 #define rules_complain(s, ...) lb_kube_complain(s, LB_KUBE_STEP_RULES, __VA_ARGS__)
 
@@ -158,7 +163,8 @@ static bool rules_has_member_with_pod(const struct draft *d, const struct lb_kub
 	const char *name;
 
 	json_object_foreach (d->claims->store->members, name, member)
-		if (lb_kube_endpoints_attract(e, lb_kube_text(member, LB_KUBE_MEMBER_NODE)))
+		if (!lb_kube_member_is_excluded(member) &&
+		    lb_kube_endpoints_attract(e, lb_kube_text(member, LB_KUBE_MEMBER_NODE)))
 			return true;
 	return false;
 }
@@ -183,8 +189,9 @@ static void rules_select_local(const struct draft *d, struct lb_kube_endpoints *
 	const struct lb_addr *own = &d->options->address[d->family];
 
 	if (!rules_has_member_with_pod(d, e))
-		rules_complain(d->service, "NoLocalPod",
-			       "no node with a ready pod runs the load balancer");
+		rules_complain(
+			d->service, "NoLocalPod",
+			"no node with a ready pod runs the load balancer and may attract clients");
 	if (d->options->pool.count && !lb_kube_endpoints_serve(e, d->options->node)) {
 		rules_select(d, e, "", rule);
 		return;
@@ -256,6 +263,33 @@ static void rules_print(const struct draft *d, json_t *rule, struct lb_kube_rule
 }
 
 /* An address of the pool goes on lo only when the daemon listens there: hence nonlocal_bind. */
+static json_t *rules_begin(const struct draft *d, const struct lb_kube_rule *r)
+{
+	const struct lb_kube_options *o = d->options;
+	json_t *rule =
+		json_pack("{s:s,s:s,s:b,s:o*}", "name", r->name, "listen", LB_KUBE_ADDR(&r->listen),
+			  "nonlocal_bind", true, "allow_list", rules_allow_list(d, &r->listen));
+
+	if (o->listen_port)
+		json_object_set_new(rule, "listen_via",
+				    json_pack("{s:i,s:o*}", "port", o->listen_port, "fallback",
+					      lb_port_set_has(&o->of_hosts, d->port->number)
+						      ? json_false()
+						      : NULL));
+	return rule;
+}
+
+static void rules_refuse_clients(const struct draft *d, json_t *rule, struct lb_kube_rule *r)
+{
+	struct lb_addr nowhere = lb_kube_ip(NOWHERE(d->family));
+
+	r->refuses = true;
+	if (d->options->pool.count)
+		return;
+	lb_addr_set_port(&nowhere, d->port->number);
+	json_object_set_new(rule, "listen", json_string(LB_KUBE_ADDR(&nowhere)));
+}
+
 static struct lb_kube_rule rules_build_one(const struct draft *d, struct lb_addr listen)
 {
 	const struct lb_kube_service *s = d->service;
@@ -267,8 +301,7 @@ static struct lb_kube_rule rules_build_one(const struct draft *d, struct lb_addr
 
 	rules_name(d, r.name);
 	lb_addr_set_port(&r.listen, d->port->number);
-	rule = json_pack("{s:s,s:s,s:b,s:o*}", "name", r.name, "listen", LB_KUBE_ADDR(&r.listen),
-			 "nonlocal_bind", true, "allow_list", rules_allow_list(d, &listen));
+	rule = rules_begin(d, &r);
 	/* Otherwise each query would hold a local port for minutes. */
 	if (r.udp && d->port->number == DNS_PORT)
 		json_object_set_new(rule, "udp", json_pack("{s:i}", "answers", 1));
@@ -292,6 +325,8 @@ static struct lb_kube_rule rules_build_one(const struct draft *d, struct lb_addr
 		rules_use_node_ports(d, &e);
 		rules_check_nodes(d, ready && e.count > 1, rule);
 	}
+	if (!e.count && !json_object_get(rule, "queue"))
+		rules_refuse_clients(d, rule, &r);
 	json_object_set_new(rule, "backends", rules_backends(d, &e));
 	rules_print(d, rule, &r);
 	return r;

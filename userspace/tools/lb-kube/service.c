@@ -10,6 +10,8 @@
 #define PROBLEMS_MAX 8
 #define AFFINITY_S   10800 /* the default of Kubernetes */
 #define OLD_RANGES   "service.beta.kubernetes.io/load-balancer-source-ranges"
+#define METALLB      "metallb.io/"
+#define OLD_METALLB  "metallb.universe.tf/"
 
 #define service_complain(s, ...) lb_kube_complain(s, LB_KUBE_STEP_SPEC, __VA_ARGS__)
 
@@ -30,6 +32,18 @@ void lb_kube_complain(struct lb_kube_service *s, enum lb_kube_step step, const c
 	json_object_set_new(s->problems[step], message, json_string(reason));
 }
 
+static bool service_begins(const char *text, const char *prefix)
+{
+	return !strncmp(text, prefix, strlen(prefix));
+}
+
+static bool service_has_class(const struct lb_kube_options *o, const json_t *object)
+{
+	const char *class = lb_kube_text(object, "spec.loadBalancerClass");
+
+	return *class ? !strcmp(class, o->class) : o->default_class;
+}
+
 json_t *lb_kube_service_reduce(const struct lb_kube_options *o, const json_t *object)
 {
 	json_t *ingress = lb_kube_at(object, "status.loadBalancer.ingress"), *kept, *value;
@@ -38,7 +52,7 @@ json_t *lb_kube_service_reduce(const struct lb_kube_options *o, const json_t *ob
 
 	if (!lb_kube_is(object, "spec.type", "LoadBalancer"))
 		return NULL;
-	if (!lb_kube_is(object, "spec.loadBalancerClass", o->class))
+	if (!service_has_class(o, object))
 		return ingress ? json_pack("{s:O}", "ingress", ingress) : NULL;
 	kept = json_pack("{s:O,s:o,s:s,s:s,s:s,s:s,s:s}", "spec", json_object_get(object, "spec"),
 			 "ingress", json_incref(ingress) ?: json_array(), "namespace",
@@ -47,13 +61,54 @@ json_t *lb_kube_service_reduce(const struct lb_kube_options *o, const json_t *ob
 			 "version", lb_kube_text(metadata, "resourceVersion"), "created",
 			 lb_kube_text(metadata, "creationTimestamp"));
 	json_object_foreach (json_object_get(metadata, "annotations"), key, value) {
-		if (!strncmp(key, LB_KUBE_PREFIX, strlen(LB_KUBE_PREFIX)))
+		if (service_begins(key, LB_KUBE_PREFIX))
 			json_object_set(lb_kube_child(kept, "annotations"),
 					key + strlen(LB_KUBE_PREFIX), value);
 		else if (!strcmp(key, OLD_RANGES))
 			json_object_set(kept, "ranges", value);
+		else if (service_begins(key, METALLB) || service_begins(key, OLD_METALLB))
+			json_object_set(lb_kube_child(kept, "metallb"), key, value);
 	}
 	return kept;
+}
+
+/* An annotation that has our name for it and two of MetalLB. */
+struct spelling {
+	const char *name, *value;
+};
+
+#define SPELLINGS(ours, theirs) \
+	((const char *[]){LB_KUBE_PREFIX ours, METALLB theirs, OLD_METALLB theirs})
+
+/* Returns the first of the three <names> that has a value. Both members are "" if none has. */
+static struct spelling service_find_spelling(const json_t *reduced, const char *names[3])
+{
+	for (int i = 0; i < 3; i++) {
+		const json_t *all = json_object_get(reduced, i ? "metallb" : "annotations");
+		const char *value = json_string_value(
+			json_object_get(all, names[i] + (i ? 0 : strlen(LB_KUBE_PREFIX))));
+
+		if (value && *value)
+			return (struct spelling){names[i], value};
+	}
+	return (struct spelling){"", ""};
+}
+
+const char *lb_kube_service_sharing_key(const json_t *reduced)
+{
+	return service_find_spelling(reduced,
+				     SPELLINGS(LB_KUBE_SHARING_KEY, LB_KUBE_METALLB_SHARING_KEY))
+		.value;
+}
+
+/* We list ports and the ipMode Proxy. The ports can be missing at an address of the pool. */
+bool lb_kube_ingress_is_foreign(const struct lb_kube_options *o, const json_t *entry)
+{
+	const struct lb_addr addr = lb_kube_ip(lb_kube_text(entry, "ip"));
+
+	if (lb_kube_is(entry, "ipMode", "VIP"))
+		return true;
+	return entry && !json_object_get(entry, "ports") && !lb_kube_pool_has(&o->pool, &addr);
 }
 
 static bool service_add_ranges(struct lb_kube_service *s, const struct lb_kube_options *o,
@@ -96,8 +151,9 @@ static bool service_read_ranges(struct lb_kube_service *s, const struct lb_kube_
 
 static void service_read_addresses(struct lb_kube_service *s, const struct lb_kube_options *o)
 {
-	const char *list = lb_kube_text(s->object, "annotations." LB_KUBE_ADDRESSES);
-	const char *field = *list ? LB_KUBE_PREFIX LB_KUBE_ADDRESSES : "loadBalancerIP";
+	const struct spelling given = service_find_spelling(
+		s->object, SPELLINGS(LB_KUBE_ADDRESSES, LB_KUBE_METALLB_ADDRESSES));
+	const char *list = given.value, *field = *list ? given.name : "loadBalancerIP";
 	const char *reason = *list ? "InvalidAnnotation" : "InvalidService", *problem = NULL;
 	const json_t *family;
 
@@ -181,6 +237,17 @@ static void service_forget(struct lb_kube_service *s)
 	s->write_ms = 0;
 }
 
+/* Call it while <s> still has its previous version. */
+static void service_read_status(struct lb_kube_service *s, const struct lb_kube_options *o,
+				const json_t *object)
+{
+	const bool was_ours = !s->inherited && json_array_size(lb_kube_service_ingress(s));
+
+	s->inherited = lb_kube_ingress_is_foreign(
+		o, json_array_get(json_object_get(object, "ingress"), 0));
+	s->contested = s->inherited && (s->contested || was_ours);
+}
+
 void lb_kube_service_read(struct lb_kube_service *s, const struct lb_kube_options *o,
 			  json_t *object)
 {
@@ -188,9 +255,11 @@ void lb_kube_service_read(struct lb_kube_service *s, const struct lb_kube_option
 	const json_t *port;
 
 	service_forget(s);
+	service_read_status(s, o, object);
 	lb_kube_replace(&s->object, json_incref(object));
 	s->namespace = lb_kube_text(object, "namespace");
 	s->name = lb_kube_text(object, "name");
+	s->sharing_key = lb_kube_service_sharing_key(object);
 	s->local = lb_kube_is(object, "spec.externalTrafficPolicy", "Local");
 	s->outdated = true;
 	service_read_addresses(s, o);

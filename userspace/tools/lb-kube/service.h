@@ -15,7 +15,9 @@ enum lb_kube_step {
 	LB_KUBE_STEP_SPEC,
 	LB_KUBE_STEP_GRANTS,
 	LB_KUBE_STEP_RULES,
-	LB_KUBE_STEP_HOST, /* each host reports these, and only the writer the others */
+	/* Each host reports the following ones, and only the writer the others. */
+	LB_KUBE_STEP_HOST,
+	LB_KUBE_STEP_NETWORK,
 	LB_KUBE_STEPS,
 };
 
@@ -41,6 +43,7 @@ struct lb_kube_rule {
 	struct lb_addr listen;
 	bool udp;
 	bool attracts; /* this host should get its new clients */
+	bool refuses;  /* it has no backend, so clients must find its port closed */
 	char *text;    /* one line of JSON */
 	size_t size[LB_KUBE_MEASURES];
 	bool left_out; /* of the output */
@@ -50,6 +53,9 @@ struct lb_kube_service {
 	char *key;      /* "NAMESPACE/NAME" */
 	json_t *object; /* owns the strings below */
 	const char *namespace, *name;
+	/* Services of other namespaces with the same key may share its address; "": none may. */
+	const char *sharing_key;
+	uint64_t rekeyed;           /* the store's count when that key last changed; 0: never */
 	struct lb_kube_port *ports; /* those that can be served */
 	size_t ports_count;
 	bool families[LB_KUBE_FAMILIES];
@@ -63,6 +69,8 @@ struct lb_kube_service {
 	/* The list `ingress` that the writer gives to this version of <object>; NULL: none. */
 	json_t *promise;
 	uint64_t write_ms; /* when that is to be sent */
+	/* Its status is that of another load balancer; and that one has overwritten ours. */
+	bool inherited, contested;
 
 	struct lb_kube_rule *rules;
 	size_t rules_count;
@@ -83,6 +91,10 @@ struct lb_kube_service {
  * Returns what is kept of a Service. One of another class has only its status; NULL: not even that.
  */
 json_t *lb_kube_service_reduce(const struct lb_kube_options *o, const json_t *object);
+
+const char *lb_kube_service_sharing_key(const json_t *reduced);
+/* Whether another load balancer has written this <entry> of a status. */
+bool lb_kube_ingress_is_foreign(const struct lb_kube_options *o, const json_t *entry);
 
 struct lb_kube_service *lb_kube_service_new(const char *key);
 /* Reads a new version of the reduced <object>. */

@@ -2,6 +2,9 @@
 /* See store.h. */
 #include "tools/lb-kube/store.h"
 
+#include "base/log.h"
+#include "tools/common/tool.h"
+
 #define EXCLUDED "node.kubernetes.io/exclude-from-external-load-balancers"
 
 static void store_outdate_claims(struct lb_kube_store *store)
@@ -99,6 +102,8 @@ void lb_kube_store_set_service(void *arg, const char *key, const json_t *was, js
 
 	if (s && !(ours && lb_kube_is(is, "uid", lb_kube_text(was, "uid"))))
 		store_remove(store, LB_TAKE_PTR(s));
+	if (s && strcmp(lb_kube_service_sharing_key(is), lb_kube_service_sharing_key(was)))
+		s->rekeyed = ++store->rekeyings;
 	if (s)
 		lb_kube_service_read(s, store->options, is);
 	else if (ours)
@@ -154,13 +159,18 @@ void lb_kube_store_set_slice(void *arg, const char *key, const json_t *was, json
 
 /* --- Nodes and members ------------------------------------------------------------------------ */
 
+static bool store_is_excluded(const json_t *node)
+{
+	return json_object_get(lb_kube_at(node, "metadata.labels"), EXCLUDED);
+}
+
 /* The condition Ready plays no part: Kubernetes marks the endpoints of a lost node itself. */
 json_t *lb_kube_store_reduce_node(void *arg, json_t *object)
 {
 	const char *found[LB_KUBE_FAMILIES] = {NULL, NULL};
 	const json_t *entry;
 
-	if (json_object_get(lb_kube_at(object, "metadata.labels"), EXCLUDED))
+	if (store_is_excluded(object))
 		return NULL;
 	lb_kube_each (entry, lb_kube_at(object, "status.addresses")) {
 		const struct lb_addr addr = lb_kube_ip(lb_kube_text(entry, "address"));
@@ -181,6 +191,24 @@ void lb_kube_store_set_node(void *arg, const char *key, const json_t *was, json_
 	store_outdate_all(store);
 }
 
+json_t *lb_kube_store_reduce_own_node(void *arg, json_t *object)
+{
+	const struct lb_kube_store *store = arg;
+	const bool own = lb_kube_is(object, "metadata.name", store->options->node);
+
+	return own && store_is_excluded(object) ? json_true() : NULL;
+}
+
+void lb_kube_store_set_own_node(void *arg, const char *key, const json_t *was, json_t *is)
+{
+	struct lb_kube_store *store = arg;
+
+	lb_info("this node %s clients, because it %s the label " EXCLUDED,
+		is ? "attracts no" : "attracts", is ? "has" : "has lost");
+	store->excluded = is;
+	store_outdate_all(store);
+}
+
 void lb_kube_store_set_member(struct lb_kube_store *store, const char *name, json_t *is)
 {
 	if (json_equal(json_object_get(store->members, name), is))
@@ -195,4 +223,14 @@ struct lb_addr lb_kube_member_address(const json_t *member, int family)
 
 	(void)lb_kube_ips(lb_kube_text(member, LB_KUBE_MEMBER_ADDRESSES), all);
 	return all[family];
+}
+
+uint16_t lb_kube_member_port(const json_t *member)
+{
+	const char *text = lb_kube_text(member, LB_KUBE_MEMBER_PORT);
+	uint64_t port = 0;
+
+	if (lb_tool_parse_number(text, 1, UINT16_MAX, &port))
+		(void)lb_tool_parse_number(LB_KUBE_CLUSTER_PORT, 1, UINT16_MAX, &port);
+	return port;
 }

@@ -10,6 +10,8 @@
 #define LB_KUBE_MEMBER_ADDRESSES LB_KUBE_PREFIX "addresses"
 #define LB_KUBE_MEMBER_POOL      LB_KUBE_PREFIX "pool"
 #define LB_KUBE_MEMBER_READY     LB_KUBE_PREFIX "ready"
+#define LB_KUBE_MEMBER_PORT      LB_KUBE_PREFIX "cluster-port"
+#define LB_KUBE_MEMBER_EXCLUDED  LB_KUBE_PREFIX "excluded"
 
 struct lb_kube_store {
 	const struct lb_kube_options *options;
@@ -21,6 +23,8 @@ struct lb_kube_store {
 	json_t *members; /* name of a Lease -> its annotations */
 			 /* The addresses that were last given out. */
 	struct lb_kube_pool_cursor given[LB_KUBE_FAMILIES];
+	uint64_t rekeyings; /* counts the changes of Services' sharing keys */
+	bool excluded;      /* a label keeps this node from attracting clients */
 	/* The part that has acted on a change clears its flag. */
 	bool grants_outdated, claims_outdated, output_outdated;
 };
@@ -32,14 +36,22 @@ struct lb_kube_service *lb_kube_store_find(const struct lb_kube_store *store, co
 /* The functions of struct lb_kube_kind; <arg> is the store. */
 json_t *lb_kube_store_reduce_service(void *arg, json_t *object);
 json_t *lb_kube_store_reduce_node(void *arg, json_t *object);
+json_t *lb_kube_store_reduce_own_node(void *arg, json_t *object);
 void lb_kube_store_set_service(void *arg, const char *key, const json_t *was, json_t *is);
 void lb_kube_store_set_slice(void *arg, const char *key, const json_t *was, json_t *is);
 void lb_kube_store_set_node(void *arg, const char *key, const json_t *was, json_t *is);
+void lb_kube_store_set_own_node(void *arg, const char *key, const json_t *was, json_t *is);
 /* <is> is NULL for a member that has gone. */
 void lb_kube_store_set_member(struct lb_kube_store *store, const char *name, json_t *is);
 
 /* The address of a member; it has no family if the member has none of <family>. */
 struct lb_addr lb_kube_member_address(const json_t *member, int family);
+uint16_t lb_kube_member_port(const json_t *member);
+
+static inline bool lb_kube_member_is_excluded(const json_t *member)
+{
+	return lb_kube_is(member, LB_KUBE_MEMBER_EXCLUDED, "true");
+}
 
 /* A walk over the rules of all Services. It begins with only <store> set. */
 struct lb_kube_cursor {

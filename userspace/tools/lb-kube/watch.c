@@ -15,6 +15,10 @@
 /* Least time between two watches, in case something ends them at once. */
 #define REWATCH_MS 250u
 
+/* The time after which an optional list that was forbidden is tried again. */
+#define FORBIDDEN_MS 60000u
+
+#define FORBIDDEN         403
 #define TOO_MANY_REQUESTS 429
 
 static struct lb_kube_watch *watch_of(struct lb_kube_request *r)
@@ -77,6 +81,16 @@ static void watch_end_list(struct lb_kube_watch *w)
 		lb_info("has a complete list, and begins to %s", w->kind.task);
 }
 
+static void watch_do_without(struct lb_kube_watch *w)
+{
+	if (!w->lists)
+		lb_info("lacks the right to %s, and does without", w->kind.task);
+	w->request.failures = 0;
+	watch_end_list(w);
+	lb_kube_watch_relist(w);
+	w->request.next_ms = lb_clock_ms() + FORBIDDEN_MS;
+}
+
 static void watch_on_page(struct lb_kube_request *r, int status, json_t *page)
 {
 	const char *version = lb_kube_text(page, "metadata.resourceVersion");
@@ -87,6 +101,10 @@ static void watch_on_page(struct lb_kube_request *r, int status, json_t *page)
 
 	if (status == LB_KUBE_TOO_LARGE && w->page_size > 1) {
 		w->page_size /= 2;
+		return;
+	}
+	if (status == FORBIDDEN && w->kind.optional) {
+		watch_do_without(w);
 		return;
 	}
 	if (!lb_kube_is_success(status) || !*version ||

@@ -16,6 +16,7 @@ struct lb_kube_kind {
 	/* <key> is "NAMESPACE/NAME". <was> or <is> may be NULL. */
 	void (*changed)(void *arg, const char *key, const json_t *was, json_t *is);
 	void *arg;
+	bool optional; /* without the right to list them, no objects exist */
 };
 
 struct lb_kube_watch {

@@ -11,6 +11,12 @@
 /* A write is repeated after this time if the watch has shown no new version of the Service. */
 #define AGAIN_MS 10000u
 
+/*
+ * With our status, kube-proxy stops serving an address. So the status of another load balancer
+ * stays for this long, while our pods start on the other nodes. That also slows down a quarrel.
+ */
+#define INHERITED_MS 20000u
+
 #define NOT_FOUND 404
 #define CONFLICT  409
 
@@ -80,6 +86,16 @@ static struct lb_kube_service *writer_next(const struct lb_kube_store *store)
 	return next && next->write_ms <= lb_clock_ms() ? next : NULL;
 }
 
+static void writer_delay_inherited(const struct lb_kube_store *store)
+{
+	for (size_t i = 0; i < store->count; i++) {
+		struct lb_kube_service *s = store->services[i];
+
+		if (s->promise && s->inherited && !s->write_ms)
+			s->write_ms = lb_clock_ms() + INHERITED_MS;
+	}
+}
+
 static void writer_change_office(struct lb_kube_writer *w, bool elected)
 {
 	lb_info("this process %s the status of Services",
@@ -105,6 +121,7 @@ void lb_kube_writer_run(struct lb_kube_writer *w, bool elected)
 	if (w->store->grants_outdated && lb_clock_ms() >= w->decide_ms) {
 		w->store->grants_outdated = false;
 		lb_kube_grants_decide(w->store);
+		writer_delay_inherited(w->store);
 		w->decide_ms = lb_clock_ms() + DECIDE_MS;
 	}
 	for (size_t i = 0; i < LB_KUBE_WRITES_MAX; i++) {
