@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 #
-# layer4-lb as an image: the daemon, lbctl, lb-kube and what they load. See docs/containers.md.
+# layer4-lb as an image: the daemon, its tools, keepalived, BIRD, and what they load. See
+# docs/containers.md.
 #
 #   docker build -t layer4-lb .
 #   make image                  without a registry: the base is made by debootstrap
@@ -14,6 +15,7 @@ WORKDIR /src
 COPY scripts/install-deps scripts/
 RUN apt-get update \
  && apt-get install -y --no-install-recommends ca-certificates libcap2-bin ncurses-base python3 \
+    keepalived bird2 \
  && scripts/install-deps
 COPY . .
 RUN make -s O=/out && scripts/packaging/image-root /out /image
@@ -22,7 +24,7 @@ FROM scratch
 COPY --from=build /image /
 LABEL org.opencontainers.image.title="layer4-lb" \
       org.opencontainers.image.description="TCP and UDP load balancer with an eBPF dataplane" \
-      org.opencontainers.image.licenses="MIT"
+      org.opencontainers.image.licenses="MIT AND GPL-2.0-or-later"
 # Not root: the file of the daemon carries the capabilities that the container was given.
 USER 65532:65532
 # The ports of the samples. Others work too: publish those of your rules.

@@ -40,6 +40,6 @@ def pytest_runtest_makereport(item):
     if report.failed and "kube" in (item.funcargs or {}):
         for node in item.funcargs["kube"].nodes:
             report.sections += [(f"{node.name}: {process.name}", process.stderr[-4000:])
-                                for process in node.processes]
+                                for process in node.processes + node.others]
             if node.output.is_file():
                 report.sections.append((f"{node.name}: output", node.output.read_text()[:4000]))

@@ -39,7 +39,7 @@ class Node:
             "workers": 1, "include": f"{self.output.parent}/*.yaml",
             "defaults": {"acceleration": "relay"},
             "rules": [rule("lb-kube", "127.0.0.1:9092", ["127.0.0.1:9091"])], **(config or {})})
-        self.processes = []
+        self.processes, self.others = [], []  # those of lb-kube, and those of lb-announce
 
     def put(self, name, text):
         """Replaces a file of the credentials in one step, as the kubelet does."""
@@ -129,6 +129,16 @@ class Node:
         routes = json.loads(self.net.ip(LB, "-j route show table all").stdout)
         return {route["dst"] for route in routes if route.get("table") == str(table)}
 
+    def set_arp(self, ignore, announce, device="lb0"):
+        self.run("sysctl", f"net.ipv4.conf.{device}.arp_ignore={ignore}",
+                 f"net.ipv4.conf.{device}.arp_announce={announce}")
+
+    def _restore_arp(self):
+        for link in json.loads(self.net.ip(LB, "-j link show").stdout):
+            for name in link.get("altnames", []):
+                self.net.ip(LB, f"link property del dev {link['ifname']} altname {name}")
+                self.set_arp(0, 0, link["ifname"])
+
     def close(self):
         """Kills both programs, and removes what they leave on the host."""
         for process in self.processes:
@@ -136,6 +146,7 @@ class Node:
         self.daemon.kill()
         if any("--pool" in process.command for process in self.processes):
             self.run("nft", "flush", "ruleset")
+            self._restore_arp()
             self.run("ip", "-force", "-batch", "-", check=False, stdin="".join(
                 [f"addr del {address} dev lo\n" for address in self.on_loopback()] +
                 [f"route del {address} table {TABLE}\n" for address in self.attracted()]))

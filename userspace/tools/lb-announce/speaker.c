@@ -1,0 +1,153 @@
+/* SPDX-License-Identifier: MIT */
+/* See speaker.h. A list that could not be read completely must never withdraw an address. */
+#include "tools/lb-announce/speaker.h"
+
+#include <string.h>
+
+#include "base/array.h"
+#include "base/cleanup.h"
+#include "base/clock.h"
+#include "base/log.h"
+#include "host/marked.h"
+#include "tools/common/text_file.h"
+
+/* A young child may not handle SIGHUP yet, and may still refuse its file. */
+#define YOUNG_MS   1000u
+#define RELOAD_MS  400u /* least time between two reloads */
+#define RESTART_MS 2000u
+
+static int speaker_compare(const void *one, const void *other)
+{
+	uint8_t a[16], b[16];
+
+	lb_addr_to_bytes(one, a);
+	lb_addr_to_bytes(other, b);
+	return memcmp(a, b, sizeof(a));
+}
+
+static void speaker_collect(void *task, const struct lb_addr *addr)
+{
+	struct lb_announce_task *t = task;
+
+	t->err = t->err ?: LB_ARRAY_APPEND(t->addresses, t->count, *addr);
+}
+
+static void speaker_read_addresses(struct lb_announce_task *t)
+{
+	size_t kept = 0;
+
+	t->count = t->err = 0;
+	t->err = lb_marked_each(LB_MARKED_ROUTES, t->options->table, speaker_collect, t) ?: t->err;
+	if (t->count)
+		qsort(t->addresses, t->count, sizeof(*t->addresses), speaker_compare);
+	for (size_t i = 0; i < t->count; i++)
+		if (!kept || !lb_addr_equal(&t->addresses[kept - 1], &t->addresses[i]))
+			t->addresses[kept++] = t->addresses[i];
+	t->count = kept;
+}
+
+static void speaker_sweep_one(void *task, const struct lb_addr *addr)
+{
+	const struct lb_announce_task *t = task;
+	int err = 0;
+
+	if (!t->count || !bsearch(addr, t->addresses, t->count, sizeof(*addr), speaker_compare))
+		err = lb_marked_remove_copies(addr);
+	if (err)
+		lb_err("cannot take %s off its interface: %s", LB_ANNOUNCE_HOST(addr),
+		       strerror(-err));
+}
+
+/* Takes the addresses of the pool off the interfaces, except those of the task. */
+static void speaker_sweep(struct lb_announce_task *t)
+{
+	(void)lb_marked_each(LB_MARKED_ON_LO, t->options->table, speaker_sweep_one, t);
+}
+
+void lb_announce_speaker_withdraw(struct lb_announce_speaker *s)
+{
+	lb_announce_child_stop(&s->child);
+	s->task.count = 0;
+	s->task.inherits = false;
+	speaker_sweep(&s->task);
+}
+
+void lb_announce_speaker_hand_over(struct lb_announce_speaker *s)
+{
+	lb_announce_child_kill(&s->child);
+}
+
+/* NULL: s->task.err says why. */
+static char *speaker_print(struct lb_announce_speaker *s)
+{
+	LB_AUTO_FREE char *text = NULL;
+	size_t len;
+	FILE *to = s->task.err ? NULL : open_memstream(&text, &len);
+
+	if (to)
+		s->child.method->print(&s->task, to);
+	if (!to || fclose(to))
+		s->task.err = s->task.err ?: -ENOMEM;
+	return s->task.err ? NULL : LB_TAKE_PTR(text);
+}
+
+static void speaker_apply(struct lb_announce_speaker *s, char **text)
+{
+	const uint64_t now_ms = lb_clock_ms();
+	struct lb_announce_child *c = &s->child;
+
+	if (c->pid ? !strcmp(*text, s->text) || now_ms < s->started_ms + YOUNG_MS ||
+			     now_ms < c->changed_ms + RELOAD_MS
+		   : *c->failure && now_ms < c->changed_ms + RESTART_MS)
+		return;
+	s->task.err = lb_text_file_replace(c->method->file, *text, 0644);
+	if (s->task.err)
+		return;
+	free(s->text);
+	s->text = LB_TAKE_PTR(*text);
+	if (c->pid) {
+		lb_announce_child_reload(c);
+		return;
+	}
+	if (s->task.inherits)
+		speaker_sweep(&s->task);
+	s->task.inherits = false;
+	s->started_ms = now_ms;
+	lb_announce_child_start(c);
+}
+
+void lb_announce_speaker_run(struct lb_announce_speaker *s)
+{
+	struct lb_announce_child *c = &s->child;
+	struct lb_announce_task *t = &s->task;
+	LB_AUTO_FREE char *text = NULL;
+
+	if (lb_announce_child_has_failed(c))
+		lb_announce_speaker_withdraw(s);
+	t->trouble[0] = '\0';
+	speaker_read_addresses(t);
+	text = speaker_print(s);
+	if (text)
+		speaker_apply(s, &text);
+	if (t->err)
+		lb_announce_complain(t, "cannot write %s: %s", c->method->file, strerror(-t->err));
+	if (!c->pid || lb_clock_ms() < s->started_ms + YOUNG_MS) {
+		lb_announce_complain(t, "%s", *c->failure ? c->failure : "it is starting");
+		return;
+	}
+	c->failure[0] = '\0';
+	if (c->method->check)
+		c->method->check(t);
+}
+
+void lb_announce_speaker_open(struct lb_announce_speaker *s, const struct lb_announce_options *o)
+{
+	*s = (struct lb_announce_speaker){{o},
+					  {o->peers_count ? &lb_announce_bgp : &lb_announce_vrrp}};
+}
+
+void lb_announce_speaker_close(struct lb_announce_speaker *s)
+{
+	free(s->task.addresses);
+	free(s->text);
+}

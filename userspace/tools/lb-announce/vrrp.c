@@ -1,0 +1,204 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Writes keepalived's file. Each address has an instance of its own, because a Service may have its
+ * pods on some nodes only. The file has only the addresses that this node may take, so keepalived
+ * needs no script.
+ */
+#include <net/if.h>
+#include <string.h>
+
+#include "base/array.h"
+#include "base/cleanup.h"
+#include "base/hash.h"
+#include "host/assignments.h"
+#include "host/netlink.h"
+#include "host/networks.h"
+#include "tools/lb-announce/method.h"
+
+/*
+ * A *slot* is a multicast group and an id in it. It follows from the address, so all nodes find the
+ * same one, and so does no other address of a /18 network. The groups are not those of VRRP, so
+ * that an equal id never disturbs the network's routers. Switches flood them (RFC 4541).
+ */
+#define IDS         255u
+#define GROUPS      89u
+#define FIRST_GROUP 160u
+#define SLOTS       (IDS * GROUPS)
+
+#define LOOPBACK 1
+
+#define OWNER        255u /* with this priority, an instance is master at once */
+#define PRIORITY_MIN 100u
+#define PRIORITIES   100u
+
+struct printer {
+	struct lb_announce_task *task;
+	FILE *to;
+	struct lb_assignment *own; /* the addresses of this host's interfaces */
+	size_t own_count;
+	int err;
+	bool taken[2][SLOTS]; /* by family */
+};
+
+static void vrrp_on_assignment(void *printer, const struct lb_assignment *a)
+{
+	struct printer *p = printer;
+
+	if (a->ifindex != LOOPBACK)
+		p->err = p->err ?: LB_ARRAY_APPEND(p->own, p->own_count, *a);
+}
+
+/* Returns the index of the interface that has <addr>, or 0. */
+static uint32_t vrrp_find_holder(const struct printer *p, const struct lb_addr *addr)
+{
+	for (size_t i = 0; i < p->own_count; i++)
+		if (lb_addr_equal(&p->own[i].addr, addr))
+			return p->own[i].ifindex;
+	return 0;
+}
+
+static uint32_t vrrp_choose_interface(const struct printer *p, const struct lb_addr *addr)
+{
+	const struct lb_announce_options *o = p->task->options;
+	const struct lb_assignment *best = NULL;
+
+	if (*o->interface)
+		return if_nametoindex(o->interface);
+	for (const struct lb_assignment *a = p->own; a < p->own + p->own_count; a++)
+		if (lb_network_has(&a->network, addr) && !lb_addr_equal(&a->addr, addr) &&
+		    (!best || a->network.bits > best->network.bits))
+			best = a;
+	return best ? best->ifindex : vrrp_find_holder(p, &o->address);
+}
+
+/* VRRP needs a sender: for IPv6 a link-local address. */
+static bool vrrp_has_sender(const struct printer *p, uint32_t ifindex, const struct lb_addr *addr)
+{
+	for (const struct lb_assignment *a = p->own; a < p->own + p->own_count; a++)
+		if (a->ifindex == ifindex && a->addr.sa.sa_family == addr->sa.sa_family &&
+		    (addr->sa.sa_family == AF_INET ||
+		     IN6_IS_ADDR_LINKLOCAL(&a->addr.in6.sin6_addr)))
+			return true;
+	return false;
+}
+
+/*
+ * False: keepalived would refuse the whole file. It waits by itself for a link to come up.
+ * <ret> has the last interface, or is all zero.
+ */
+static bool vrrp_check_interface(const struct printer *p, uint32_t ifindex,
+				 const struct lb_addr *addr, struct lb_netlink_iface *ret)
+{
+	const struct lb_announce_options *o = p->task->options;
+	const char *problem = NULL;
+
+	if (!ifindex || (ret->ifindex != ifindex && lb_netlink_iface(ifindex, ret))) {
+		lb_announce_complain(p->task, "this host has no interface %s%s",
+				     *o->interface ? "named " : "with the address ",
+				     *o->interface ? o->interface : LB_ANNOUNCE_HOST(&o->address));
+		return false;
+	}
+	if (!ret->framed || ret->loopback)
+		problem = "is no Ethernet";
+	else if (!lb_netlink_is_plain_name(ret->name))
+		problem = "has a name that keepalived cannot read";
+	if (problem) {
+		lb_announce_complain(p->task, "the interface %s %s", ret->name, problem);
+		return false;
+	}
+	if (!ret->up || !ret->carrier)
+		lb_announce_complain(p->task, "the interface %s has no link", ret->name);
+	else if (!vrrp_has_sender(p, ifindex, addr))
+		lb_announce_complain(p->task, "the interface %s has no %s address", ret->name,
+				     addr->sa.sa_family == AF_INET ? "IPv4" : "link-local IPv6");
+	return true;
+}
+
+static uint32_t vrrp_take_slot(struct printer *p, const struct lb_addr *addr)
+{
+	bool *taken = p->taken[addr->sa.sa_family == AF_INET6];
+	uint32_t slot = 0;
+	uint8_t bytes[16];
+
+	lb_addr_to_bytes(addr, bytes);
+	for (size_t i = 0; i < sizeof(bytes); i++)
+		slot = (slot << 8 | bytes[i]) % SLOTS;
+	for (uint32_t i = 0; i < SLOTS && taken[slot]; i++)
+		slot = (slot + 1) % SLOTS;
+	taken[slot] = true;
+	return slot;
+}
+
+/* Each node prefers other addresses, so nodes that start together divide the pool. */
+static uint32_t vrrp_priority(const struct printer *p, const struct lb_addr *addr)
+{
+	uint8_t both[32];
+
+	if (p->task->inherits && vrrp_find_holder(p, addr))
+		return OWNER;
+	lb_addr_to_bytes(addr, both);
+	lb_addr_to_bytes(&p->task->options->address, both + 16);
+	return PRIORITY_MIN + lb_hash_mix(lb_hash(both, sizeof(both))) % PRIORITIES;
+}
+
+/* With nopreempt, a node that returns does not take an address back. */
+static void vrrp_print_instance(struct printer *p, const struct lb_addr *addr,
+				const char *interface)
+{
+	const uint32_t slot = vrrp_take_slot(p, addr), priority = vrrp_priority(p, addr);
+	const char *host = LB_ANNOUNCE_HOST(addr);
+
+	fprintf(p->to,
+		"vrrp_instance %s {\n"
+		"    interface %s\n"
+		"    mcast_dst_ip %s%u\n"
+		"    virtual_router_id %u\n"
+		"    advert_int 0.5\n"
+		"    priority %u\n"
+		"%s"
+		"    virtual_ipaddress {\n"
+		"        %s\n"
+		"    }\n"
+		"}\n",
+		host, interface, addr->sa.sa_family == AF_INET ? "224.0.0." : "ff02::4747:",
+		FIRST_GROUP + slot / IDS, 1 + slot % IDS, priority,
+		priority == OWNER ? "" : "    nopreempt\n", host);
+}
+
+/*
+ * After a split network, the rightful master must be the last to announce an address. A neighbour
+ * that has missed an announcement would keep sending to the wrong node, so they are repeated.
+ * The empty block keeps keepalived's process for VRRP running while there is no address.
+ */
+static void vrrp_print(struct lb_announce_task *t, FILE *to)
+{
+	struct printer p = {t, to};
+	struct lb_netlink_iface interface = {0};
+
+	t->err = lb_host_each_assignment(vrrp_on_assignment, &p) ?: p.err;
+	fputs("global_defs {\n"
+	      "    vrrp_version 3\n"
+	      "    vrrp_higher_prio_send_advert true\n"
+	      "    vrrp_garp_master_refresh 5\n"
+	      "    max_auto_priority -1\n"
+	      "    dynamic_interfaces\n"
+	      "}\n"
+	      "static_ipaddress {\n"
+	      "}\n",
+	      to);
+	for (size_t i = 0; i < t->count && !t->err; i++)
+		if (vrrp_check_interface(&p, vrrp_choose_interface(&p, &t->addresses[i]),
+					 &t->addresses[i], &interface))
+			vrrp_print_instance(&p, &t->addresses[i], interface.name);
+	free(p.own);
+}
+
+const struct lb_announce_method lb_announce_vrrp = {
+	.file = "keepalived.conf",
+	.command =
+		(const char *const[]){"keepalived", "--dont-fork", "--dont-respawn", "--vrrp",
+				      "--log-console", "--no-syslog", "--use-file=keepalived.conf",
+				      "--pid=./keepalived.pid", "--vrrp_pid=./vrrp.pid", NULL},
+	.litter = (const char *const[]){"keepalived.pid", "vrrp.pid", NULL},
+	.print = vrrp_print,
+};
