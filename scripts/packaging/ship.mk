@@ -44,7 +44,8 @@ k8s-check: test-hosts ## test the manifests in deploy/k8s on a Kubernetes node (
 kube-test: test-hosts ## test deploy/kube on one and on two Kubernetes nodes (root, micromamba)
 	@scripts/install-deps --test-all
 	@scripts/testing/install-extras kubernetes kubectl coredns
-	@LB_TWO_NODES=1 $(TEST_SHIPPED) --jobs 1 -k 'test_services or test_two_nodes'
+	@LB_TWO_NODES=1 $(TEST_SHIPPED) --jobs 1 \
+		-k 'test_services or test_two_nodes or test_first_installation or test_conformance'
 test-shipped: test-hosts ## test package, compose file and manifests on real hosts (root)
 	@scripts/testing/install-extras kubernetes kubectl coredns
 	@$(TEST_SHIPPED)

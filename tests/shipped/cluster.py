@@ -13,14 +13,16 @@ from lan import NODES, Lan
 from lbtest.process import ROOT, wait_until
 from visitors import answers
 
-GUIDE = ROOT / "docs/guide/kubernetes.md"
+PAGES = [ROOT / "docs/guide/kubernetes.md", ROOT / "docs/kubernetes.md"]
+POOL = "192.0.2.10-192.0.2.49,2001:db8::10-2001:db8::49"
 KUBECTL = "kubectl -n layer4-lb"
 DAEMONSET = "daemonset/layer4-lb-kube"
 
 
 def guide_block(words):
-    """The first block of code in the guide that has these words, without prompts."""
-    blocks = re.findall(r"^```\w+\n(.*?)^```", GUIDE.read_text(), re.M | re.S)
+    """The first block of code in the manual that has these words, without prompts."""
+    blocks = re.findall(r"^```\w+\n(.*?)^```", "".join(page.read_text() for page in PAGES),
+                        re.M | re.S)
     return re.sub(r"(?m)^\$ ", "", next(block for block in blocks if words in block))
 
 
@@ -52,6 +54,12 @@ class Cluster:
     def install(self, folder):
         self.sh("cd /mnt\n" + guide_block(f"kubectl apply -k deploy/kube/{folder}"))
         self.settle()
+
+    def configure(self, **settings):
+        """Installs or updates deploy/kube/default with these lines of settings.env."""
+        self.host.write("/mnt/deploy/kube/default/settings.env", "".join(
+            f"{key}={value}\n" for key, value in ({"POOL": POOL} | settings).items()))
+        self.sh("kubectl apply -k /mnt/deploy/kube/default")
 
     def settle(self, nodes=None):
         """Waits until only the newest pods of the load balancer are left."""
@@ -87,8 +95,8 @@ class Cluster:
                           90, "the old pods have ended", every=0.5)
 
     def add_service(self, name, app, port=80, **spec):
-        """Creates the guide's Service with both families, and with the changes in <spec>."""
-        service = yaml.safe_load(guide_block("kind: Service"))
+        """Creates the manual's Service with both families, and with the changes in <spec>."""
+        service = yaml.safe_load(guide_block("loadBalancerClass:"))
         service["metadata"]["name"] = name
         service["spec"]["ports"][0]["port"] = port
         service["spec"] |= {"selector": {"app": app}, "ipFamilyPolicy": "RequireDualStack"} | spec
@@ -120,7 +128,20 @@ def leftovers(host):
     return host.pins() + host.attempt("""set +e
         ip -o address | grep -E ' (192.0.2.|2001:db8:)'
         ip route show table all | grep 'table 4747'
-        nft list tables | grep lb-kube""").stdout.splitlines()
+        ip -o link | grep -o 'altname .*'
+        nft list tables | grep -E 'lb-kube|layer4-lb'""").stdout.splitlines()
+
+
+def snapshot(host):
+    """A node's addresses, routes, settings, programs and files, apart from those of Kubernetes."""
+    return host.attempt("""set +e
+        ip -o address | grep -v veth | cut -d'\\' -f1
+        ip -o link | grep -v veth; ip maddress show dev eth0; ip rule
+        for family in 4 6; do ip -$family route show table all | grep -v veth; done
+        sysctl -a -r '^net[.]ipv[46][.](conf[.](all|default|lo|eth0)[.]|ip_)'
+        nft list tables | grep -vE ' (ip|ip6) '; tc filter show dev eth0 ingress
+        pidof keepalived bird lb-announce lb-kube layer4-lb
+        find /sys/fs/bpf /etc/{keepalived,bird,sysctl.d} /usr/local -type f""").stdout.splitlines()
 
 
 @contextlib.contextmanager

@@ -21,7 +21,8 @@ from host import Host
 from lbtest.process import BUILD, PATIENCE, ROOT, run
 from visitors import Load
 
-collect_ignore = [] if os.environ.get("LB_TWO_NODES") else ["test_two_nodes.py"]
+collect_ignore = [] if os.environ.get("LB_TWO_NODES") else [
+    "test_two_nodes.py", "test_first_installation.py", "test_conformance.py"]
 
 TABLES = {
     "row": (f"flows cut, of {HELD} on each path; and new clients",

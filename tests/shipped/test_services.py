@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: MIT
 """
 Services of type LoadBalancer on one real node beside kube-proxy, installed with the commands of
-docs/guide/kubernetes.md. The tests share the node and run in order: first with the node's
-addresses, then with a pool, and at last the load balancer is removed.
+docs/kubernetes.md. The tests share the node and run in order: first with the node's addresses, then
+with a pool, then with a pool that the pod announces, and at last the load balancer is removed.
 """
 import json
 import socket
@@ -41,7 +41,7 @@ def cluster(tmp_path_factory, image_root):
     with running(tmp_path_factory.mktemp("services"), image_root) as started:
         started.install("nodes")
         started.add_pods("web", *WEB)
-        started.sh("kubectl apply -f -", guide_block("kind: Service"))
+        started.sh("kubectl apply -f -", guide_block("loadBalancerClass:"))
         yield started
 
 
@@ -348,10 +348,25 @@ def test_traffic_outlives_the_api_server_and_missed_changes_follow(cluster, pool
     assert cluster.targets("outage") == targets
 
 
+def test_the_pod_announces_the_pool_and_serves_a_chart_at_a_port_of_the_node(cluster, pool,
+                                                                             under_load):
+    old = cluster.names("-n layer4-lb pods")
+    with (connected(cluster.net, pool) as held,
+          under_load("change to deploy/kube/default", cluster.net, pool, held)):
+        cluster.configure()
+        cluster.wait(f"{KUBECTL} rollout status --timeout=5s {DAEMONSET}")
+        cluster.net.route_pool()
+        targets = cluster.expose("chart", "web", 10250, loadBalancerClass=None)  # the kubelet's
+        cluster.wait_answers(targets, WEB)
+        cluster.settle()
+    assert not old & cluster.names("-n layer4-lb pods")
+    wait_on_nat(cluster, targets)
+
+
 def test_removal_leaves_nothing_on_the_node(cluster, pool):
     found = "\n".join(leftovers(cluster.host))
     assert all(f"blackhole {address} " in found and f"{address}/" in found for address, _ in pool)
-    assert "inet lb-kube-4747" in found
-    cluster.sh("kubectl delete --wait=false -k /mnt/deploy/kube/pool")
-    cluster.wait("! pidof lb-kube layer4-lb", 120)
+    assert "inet lb-kube-4747" in found and "altname" in found
+    cluster.sh("kubectl delete --wait=false -k /mnt/deploy/kube/default")
+    cluster.wait("! pidof lb-kube lb-announce keepalived layer4-lb", 120)
     assert not leftovers(cluster.host)

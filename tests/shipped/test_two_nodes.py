@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 """
-A pool on two real nodes, announced by keepalived and by BIRD with the files of samples/kubernetes.
+A pool on two real nodes. The pods announce it (arp, bgp), or the hosts do with the files of
+samples/kubernetes (keepalived, bird).
 These tests take too long for CI: `make kube-test` runs them. They share their nodes, in order.
 """
 import contextlib
@@ -24,9 +25,12 @@ protocol bgp {{
     bfd on; error wait time 1, 5; ipv{family} {{ import all; export none; }};
 }}""" for family, network in ((4, "10.81.0.0/24"), (6, "fd81::/64")))
 OTHER = {1: 2, 2: 1}
+IN_PODS, ROUTED = ("arp", "bgp"), ("bgp", "bird")
+BGP = {"BGP_PEERS": "10.81.0.4=65000,fd81::4=65000", "BGP_AS": 65010}
+EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
 
 
-@pytest.fixture(scope="module", params=["keepalived", "bird"])
+@pytest.fixture(scope="module", params=["arp", "bgp", "keepalived", "bird"])
 def announcer(request):
     return request.param
 
@@ -35,17 +39,22 @@ def announcer(request):
 def cluster(announcer, tmp_path_factory, image_root):
     folder = tmp_path_factory.mktemp(announcer)
     with running(folder, image_root, nodes=2) as started, contextlib.ExitStack() as stack:
-        if announcer == "bird":
-            (folder / "router.conf").write_text(ROUTER_CONF)
+        if announcer in ROUTED:
+            (folder / "router.conf").write_text(
+                ROUTER_CONF.replace("bfd on; ", "") if announcer == "bgp" else ROUTER_CONF)
             stack.callback(started.net.start(ROUTER, "router", [
                 "bird", "-f", "-c", folder / "router.conf", "-s", folder / "ctl"], folder).kill)
         else:
             started.net.route_pool()
-        for host in started.hosts:
+        for host in started.hosts if announcer not in IN_PODS else ():
             host.sh("cd /mnt\n" + guide_block(f"samples/kubernetes/{announcer}.conf"))
         started.sh("""kubectl label nodes --all balancer=yes; cd /mnt/deploy/kube/nodes
             sed -i 's/nodeSelector: {/&balancer: "yes", /' daemonset.yaml""")
-        started.install("pool")
+        if announcer in IN_PODS:
+            started.configure(**BGP if announcer == "bgp" else {})
+            started.settle()
+        else:
+            started.install("pool")
         # A drain leaves these two pods alone, so their connections depend only on the balancer.
         for number in OTHER:
             started.add_deployment(f"fixed-{number}", 1,
@@ -79,18 +88,21 @@ def wait_attracting(cluster, targets, *choices):
 
 
 def wait_announced(cluster, announcer, targets):
-    wait_attracting(cluster, targets, *([{1, 2}] if announcer == "bird" else [{1}, {2}]))
+    wait_attracting(cluster, targets, *([{1, 2}] if announcer in ROUTED else [{1}, {2}]))
 
 
 def test_moving_an_address_cuts_no_connection(cluster, announcer, fixed, under_load):
     unit = "announce" if announcer == "bird" else announcer
+    stop, start = f"systemctl stop {unit}", f"systemctl start {unit}"
+    if announcer in IN_PODS:
+        stop, start = (f"kubectl label node/$(hostname) {EXCLUDED}{end}" for end in "=-")
     with (connected(cluster.net, fixed) as held,
           under_load(f"{announcer}: the addresses move", cluster.net, fixed, held) as load):
         for number, host in enumerate(cluster.hosts, 1):
-            host.sh(f"systemctl stop {unit}")
+            host.sh(stop)
             wait_attracting(cluster, fixed, {OTHER[number]})
             load.wait_for(100)
-            host.sh(f"systemctl start {unit}")
+            host.sh(start)
             wait_announced(cluster, announcer, fixed)
             load.wait_for(200)
 
@@ -140,11 +152,16 @@ def test_the_nodes_ports_stay_closed_while_a_freed_address_is_withdrawn(cluster,
 
 
 def test_a_rollout_of_the_balancer_fails_no_client(cluster, announcer, fixed, under_load):
+    """Only one node can have the address of a Service with the policy Local and one pod."""
     old = cluster.names("-n layer4-lb pods")
-    with (connected(cluster.net, fixed) as held,
-          under_load(f"{announcer}: rollout of the balancer", cluster.net, fixed, held)):
+    targets = fixed + cluster.expose("lone", "fixed-1", externalTrafficPolicy="Local")
+    wait_attracting(cluster, targets[2:], {1})
+    before = [attracting(cluster, target) for target in targets]
+    with (connected(cluster.net, targets) as held,
+          under_load(f"{announcer}: rollout of the balancer", cluster.net, targets, held)):
         cluster.sh(f"{KUBECTL} set image {DAEMONSET} '*=layer4-lb:next'")
         cluster.settle()
+    assert [attracting(cluster, target) for target in targets] == before
     assert not old & cluster.names("-n layer4-lb pods")
 
 

@@ -38,6 +38,7 @@ spec:
           restartPolicy: Always
           image: layer4-lb
           command: [/usr/bin/lb-kube]
+          terminationMessagePolicy: FallbackToLogsOnError
           args:
             - --node=$(NODE)
             - --address=$(ADDRESSES)
@@ -69,6 +70,7 @@ spec:
           image: layer4-lb
           # With --share-listeners, the next pod on this node takes over before this one ends.
           args: [--config, /etc/layer4-lb/lb.yaml, --share-listeners]
+          terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             readOnlyRootFilesystem: true
             # With `false`, the kernel would ignore the capabilities of the daemon's program file.

@@ -1,4 +1,4 @@
-# All that lb-kube may do. It can read no Secret, pod or node, and can change no Service's spec.
+# All that lb-kube may do. It can read no Secret or pod, and can change no Service's spec.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -14,6 +14,8 @@ rules:
   - {apiGroups: [""], resources: [services/status], verbs: [patch]}
   - {apiGroups: [""], resources: [events], verbs: [create]}
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
+  # For the label exclude-from-external-load-balancers.
+  - {apiGroups: [""], resources: [nodes], verbs: [list, watch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

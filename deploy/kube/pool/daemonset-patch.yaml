@@ -5,6 +5,10 @@
 - op: add
   path: /spec/template/spec/initContainers/0/args/-
   value: --pool=$(POOL)
+# The nodes that attract clients are those on which you run keepalived or BIRD.
+- op: add
+  path: /spec/template/spec/initContainers/0/args/-
+  value: --use-excluded-nodes
 
 # lb-kube sets addresses, routes and firewall rules. It gets the capability from its program file.
 - op: add

@@ -1,5 +1,5 @@
-# Gives each Service an address from a pool: see docs/guide/kubernetes.md. The image's name and the
-# daemon's configuration are those of ../nodes.
+# A pool that the hosts' own keepalived or BIRD announce: see docs/kubernetes.md. The image's name and
+# the daemon's configuration are those of ../nodes.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: layer4-lb

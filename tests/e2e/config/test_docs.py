@@ -35,7 +35,7 @@ NOT_RUN = {
     r"tar -xzf layer4-lb-|layer4-lb-\S+/install": "test_dist.py runs them",
     r"ip (route|rule) (add|replace)": "test_client_address.py runs them on a backend",
     r"ssh |kubectl |helm ": "asks another machine",
-    r"openssl rand -hex 32 > deploy/": "tests/shipped runs it",
+    r"(openssl rand -hex 32|echo POOL=\S+) > deploy/": "tests/shipped runs it",
     r"docker |podman |buildah ": "an image's own test builds and runs it",
     r"make (-j\d+$|check$)|scripts/check ": "they build and check what this test runs",
     r"make k8s-check": "minutes; it starts a cluster",
