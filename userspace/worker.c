@@ -267,6 +267,23 @@ void lb_worker_visit_listeners(struct lb_worker *w,
 		lb_udp_visit_listeners(w->env.udp, fn, arg);
 }
 
+void lb_worker_visit_tcp_listeners(struct lb_worker *w,
+				   void (*fn)(void *arg, const struct lb_addr *addr, int fd),
+				   void *arg)
+{
+	lb_listeners_visit(&w->listeners, fn, arg);
+}
+
+void lb_worker_close_replaced(struct lb_worker *w,
+			      bool (*is_replaced)(const struct lb_rule *rule, uint16_t via,
+						  void *arg),
+			      void *arg)
+{
+	lb_listeners_close_replaced(&w->listeners, is_replaced, arg);
+	if (w->env.udp)
+		lb_udp_close_replaced(w->env.udp, is_replaced, arg);
+}
+
 void lb_worker_visit_rules(struct lb_worker *w,
 			   void (*fn)(void *arg, const struct lb_rule *rule, int fd,
 				      uint8_t *filter),

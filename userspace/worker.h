@@ -79,6 +79,13 @@ void lb_worker_hand_listeners(struct lb_worker *w,
 void lb_worker_visit_listeners(struct lb_worker *w,
 			       void (*fn)(void *arg, const struct lb_addr *addr, int fd),
 			       void *arg);
+void lb_worker_visit_tcp_listeners(struct lb_worker *w,
+				   void (*fn)(void *arg, const struct lb_addr *addr, int fd),
+				   void *arg);
+void lb_worker_close_replaced(struct lb_worker *w,
+			      bool (*is_replaced)(const struct lb_rule *rule, uint16_t via,
+						  void *arg),
+			      void *arg);
 void lb_worker_visit_rules(struct lb_worker *w,
 			   void (*fn)(void *arg, const struct lb_rule *rule, int fd,
 				      uint8_t *filter),

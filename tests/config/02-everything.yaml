@@ -208,7 +208,8 @@ rules:
     health_check: {protocol: dns, dns_name: example.org, dns_type: aaaa,
                    expect_rcode: [noerror, nxdomain]}
   - name: one way
-    listen: "0.0.0.0:8514"
+    listen: "192.0.2.10:8514"
+    listen_via: {port: 4746, fallback: false}
     protocol: udp
     backends: ["10.0.3.1:514"]
     health_check: {protocol: udp, allow_silence: true}

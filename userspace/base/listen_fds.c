@@ -16,6 +16,7 @@
 
 #include "base/array.h"
 #include "base/cleanup.h"
+#include "base/hidden.h"
 #include "base/log.h"
 
 #define FIRST_FD   3
@@ -26,6 +27,7 @@ struct entry {
 	int fd;              /* -1: lb_listen_fds_get() has returned it */
 	int protocol;        /* IPPROTO_TCP or IPPROTO_UDP; 0: it is no listener */
 	struct lb_addr addr; /* where it listens */
+	uint16_t via;        /* see lb_hidden_port() */
 	ino_t socket;        /* its inode; 0: it is no socket */
 	char name[NAME_BYTES];
 };
@@ -95,6 +97,7 @@ int lb_listen_fds_add(struct lb_listen_fds *l, int fd, const char *name)
 	*e = (struct entry){.fd = fd, .socket = socket};
 	(void)snprintf(e->name, sizeof(e->name), "%s", name);
 	e->protocol = fds_listens_at(fd, &e->addr);
+	e->via = lb_hidden_port(fd, &e->addr);
 	return 0;
 }
 
@@ -135,35 +138,22 @@ int lb_listen_fds_inherit(struct lb_listen_fds *l)
 	return err;
 }
 
-static struct entry *fds_find(const struct lb_listen_fds *l, int protocol,
-			      const struct lb_addr *addr)
+int lb_listen_fds_take(struct lb_listen_fds *l, int protocol, const struct lb_addr *addr, int via,
+		       bool other)
 {
 	for (size_t i = 0; l && i < l->count; i++) {
 		struct entry *e = &l->entries[i];
 
-		if (e->fd >= 0 && e->protocol == protocol && lb_addr_equal(&e->addr, addr))
-			return e;
+		if (e->fd >= 0 && e->protocol == protocol && (e->via != via) == other &&
+		    lb_addr_equal(&e->addr, addr))
+			return LB_TAKE_FD(e->fd);
 	}
-	return NULL;
+	return -ENOENT;
 }
 
 int lb_listen_fds_get(struct lb_listen_fds *l, const struct lb_addr *addr)
 {
-	struct entry *e = fds_find(l, IPPROTO_TCP, addr);
-
-	return e ? LB_TAKE_FD(e->fd) : -ENOENT;
-}
-
-int lb_listen_fds_get_udp(struct lb_listen_fds *l, const struct lb_addr *addr)
-{
-	struct entry *e = fds_find(l, IPPROTO_UDP, addr);
-
-	return e ? LB_TAKE_FD(e->fd) : -ENOENT;
-}
-
-bool lb_listen_fds_has(const struct lb_listen_fds *l, const struct lb_addr *addr)
-{
-	return fds_find(l, IPPROTO_TCP, addr);
+	return lb_listen_fds_take(l, IPPROTO_TCP, addr, 0, false);
 }
 
 void lb_listen_fds_visit(const struct lb_listen_fds *l, int protocol,

@@ -28,11 +28,12 @@ int lb_listen_fds_add(struct lb_listen_fds *l, int fd, const char *name);
  */
 int lb_listen_fds_get(struct lb_listen_fds *l, const struct lb_addr *addr);
 
-/* The same for a UDP socket that is bound to <addr>. */
-int lb_listen_fds_get_udp(struct lb_listen_fds *l, const struct lb_addr *addr);
-
-/* Whether lb_listen_fds_get() would find a socket for <addr>. NULL is fine. */
-bool lb_listen_fds_has(const struct lb_listen_fds *l, const struct lb_addr *addr);
+/*
+ * The same for either <protocol>, and for a socket whose lb_hidden_port() is <via>. With <other>,
+ * it must differ from <via>.
+ */
+int lb_listen_fds_take(struct lb_listen_fds *l, int protocol, const struct lb_addr *addr, int via,
+		       bool other);
 
 /* Calls fn(arg, addr, fd) for each listener of <protocol> that is left. NULL is fine. */
 void lb_listen_fds_visit(const struct lb_listen_fds *l, int protocol,

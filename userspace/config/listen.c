@@ -38,6 +38,24 @@ bool lb_config_serves_address(const struct lb_rule_config *rule, const struct lb
 	return false;
 }
 
+bool lb_config_needs_port(const struct lb_config *config, const struct lb_rule_config *rule,
+			  const struct lb_addr *addr)
+{
+	if (lb_config_is_udp(rule))
+		return config->cluster.enabled && lb_addr_overlap(addr, &config->cluster.bind_addr);
+	for (size_t p = 0; p < config->health_ports_count; p++)
+		for (size_t i = 0; i < config->health_ports[p].listen_count; i++)
+			if (lb_addr_overlap(addr, &config->health_ports[p].listen[i]))
+				return true;
+	return config->metrics_enabled && lb_addr_overlap(addr, &config->metrics_addr);
+}
+
+bool lb_config_listen_clashes(const struct lb_rule_config *rule, const struct lb_addr *addr,
+			      const struct lb_addr *own)
+{
+	return rule->listen_via.port ? lb_addr_equal(addr, own) : lb_addr_overlap(addr, own);
+}
+
 static size_t listen_count(const struct lb_rule_config *rule)
 {
 	size_t n = 0;

@@ -26,6 +26,12 @@ const char *lb_config_listen_format(const struct lb_listen_config *l, char buf[L
 bool lb_config_listen_has(const struct lb_listen_config *l, const struct lb_addr *addr);
 /* The same for any address of <rule>. */
 bool lb_config_serves_address(const struct lb_rule_config *rule, const struct lb_addr *addr);
+/* Whether the daemon's metrics, health ports or cluster need the port of <addr> of <rule>. */
+bool lb_config_needs_port(const struct lb_config *config, const struct lb_rule_config *rule,
+			  const struct lb_addr *addr);
+/* Whether <rule> cannot listen at <addr>, because the daemon has a socket of its own at <own>. */
+bool lb_config_listen_clashes(const struct lb_rule_config *rule, const struct lb_addr *addr,
+			      const struct lb_addr *own);
 /* Whether <rule> has wide ranges. */
 bool lb_config_listens_wide(const struct lb_rule_config *rule);
 /* Whether rule->listen_on[i] is one. */

@@ -566,6 +566,11 @@ struct lb_rule_udp_config {
 	uint64_t rest_ms;
 };
 
+struct lb_listen_via_config {
+	uint16_t port; /* 0: the rule binds the ports at which it listens */
+	bool fallback;
+};
+
 /* `retries: each`: a client tries each backend once. */
 #define LB_RETRIES_EACH INT32_MAX
 
@@ -574,6 +579,7 @@ struct lb_rule_config {
 	struct lb_listen_config *listen_on; /* as written */
 	size_t listen_on_count;
 	bool nonlocal_bind;
+	struct lb_listen_via_config listen_via;
 	struct lb_addr *addresses; /* where it has sockets: see config/listen.h */
 	size_t addresses_count;
 	struct lb_addr listen; /* the first of <addresses> */

@@ -29,6 +29,7 @@
 #include "service/edit_queue.h"
 #include "service/files.h"
 #include "service/internal.h"
+#include "service/parts/via.h"
 #include "service/path_watch.h"
 #include "service/reload.h"
 #include "service/rule.h"
@@ -174,6 +175,7 @@ static void run_serve(struct lb_run *r)
 		ms = run_min_timeout(ms, lb_withdraw_look(r->service->withdrawal));
 		ms = run_min_timeout(ms, lb_succession_look(r->service->succession));
 		ms = run_min_timeout(ms, lb_start_exporter_again(r->service));
+		ms = run_min_timeout(ms, lb_via_look(r->service));
 		ms = run_min_timeout(ms, lb_log_flush());
 		lb_takeover_offer_poll(r->offer, fds + 2);
 		/* An edit waits for the end of a takeover, which it would spoil. */

@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "base/array.h"
+#include "base/hidden.h"
 #include "host/listening.h"
 
 void lb_bound_add(void *bound, const struct lb_addr *addr, int fd)
@@ -28,17 +29,18 @@ void lb_bound_free(struct lb_bound *b)
 	*b = (struct lb_bound){.protocol = b->protocol};
 }
 
-int lb_bound_find(const struct lb_bound *b, const struct lb_addr *addr)
+int lb_bound_find(const struct lb_bound *b, const struct lb_addr *addr, int via)
 {
 	for (size_t i = 0; i < b->count; i++)
-		if (lb_addr_equal(&b->all[i].addr, addr))
+		if (lb_addr_equal(&b->all[i].addr, addr) &&
+		    lb_hidden_port(b->all[i].fd, NULL) == via)
 			return b->all[i].fd;
 	return -ENOENT;
 }
 
 static bool bound_has(const void *bound, const struct lb_addr *addr)
 {
-	return lb_bound_find(bound, addr) != -ENOENT;
+	return lb_bound_find(bound, addr, 0) != -ENOENT;
 }
 
 /* Sets the option that lets others be bound beside them. Returns whether any socket overlaps. */
@@ -48,7 +50,7 @@ static bool bound_allow(const struct lb_bound *b, const struct lb_addr *addr, in
 	bool any = false;
 
 	for (size_t i = 0; i < b->count; i++) {
-		if (!lb_addr_overlap(&b->all[i].addr, addr))
+		if (!lb_addr_overlap(&b->all[i].addr, addr) || lb_hidden_port(b->all[i].fd, NULL))
 			continue;
 		(void)setsockopt(b->all[i].fd, SOL_SOCKET, option, &on, sizeof(on));
 		any = true;

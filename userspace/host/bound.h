@@ -27,8 +27,8 @@ struct lb_bound {
 /* Adds a socket to the struct lb_bound at <bound>. It fits the functions that visit listeners. */
 void lb_bound_add(void *bound, const struct lb_addr *addr, int fd);
 void lb_bound_free(struct lb_bound *b);
-/* Returns a socket at exactly <addr>, or -ENOENT. */
-int lb_bound_find(const struct lb_bound *b, const struct lb_addr *addr);
+/* Returns a socket for exactly <addr> whose lb_hidden_port() is <via>, or -ENOENT. */
+int lb_bound_find(const struct lb_bound *b, const struct lb_addr *addr, int via);
 
 /*
  * Prepares the sockets of <b> for a new one at <addr>. Returns 0 if none of them overlaps with it,

@@ -3,7 +3,6 @@
 #include "kernel/ranges.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -11,6 +10,7 @@
 #include <bpf/bpf.h>
 
 #include "base/cleanup.h"
+#include "kernel/lookup_link.h"
 #include "kernel/object.h"
 #include "sk_ranges.skel.h"
 
@@ -65,13 +65,7 @@ int lb_ranges_set_gap(const struct lb_ranges *r, const struct lb_range_gap *gap,
 
 int lb_ranges_attach(struct lb_ranges *r)
 {
-	LB_AUTO_CLOSE int netns = open("/proc/self/ns/net", O_RDONLY | O_CLOEXEC);
-
-	if (netns < 0)
-		return -errno;
-	r->link =
-		bpf_link_create(lb_object_fd(&r->object, "sk_ranges"), netns, BPF_SK_LOOKUP, NULL);
-	return r->link < 0 ? r->link : 0;
+	return lb_lookup_link_open(&r->link, lb_object_fd(&r->object, "sk_ranges"));
 }
 
 int lb_ranges_open(struct lb_ranges **ret, const struct lb_ranges_plan *plan, char *detail,
@@ -98,10 +92,7 @@ void lb_ranges_close(struct lb_ranges **r)
 {
 	if (!*r)
 		return;
-	/* A child process may hold the link for a moment. */
-	if ((*r)->link >= 0)
-		(void)bpf_link_detach((*r)->link);
-	lb_cleanup_close(&(*r)->link);
+	lb_lookup_link_close(&(*r)->link);
 	lb_object_close(&(*r)->object);
 	free(LB_TAKE_PTR(*r));
 }

@@ -75,8 +75,8 @@ static size_t addresses_first(const struct lb_addresses *a, const struct lb_addr
 	return from;
 }
 
-static const struct lb_address *addresses_entry_of(const struct lb_addresses *a,
-						   const struct lb_addr *addr)
+const struct lb_address *lb_addresses_entry_of(const struct lb_addresses *a,
+					       const struct lb_addr *addr)
 {
 	for (size_t i = addresses_first(a, addr, addresses_by_host);
 	     i < a->count && !addresses_by_host(a->all[i].addr, addr); i++)
@@ -87,7 +87,7 @@ static const struct lb_address *addresses_entry_of(const struct lb_addresses *a,
 
 const struct lb_rule *lb_addresses_find(const struct lb_addresses *a, const struct lb_addr *addr)
 {
-	const struct lb_address *entry = addresses_entry_of(a, addr);
+	const struct lb_address *entry = lb_addresses_entry_of(a, addr);
 
 	return entry ? entry->rule : NULL;
 }
@@ -99,7 +99,7 @@ bool lb_addresses_conflict(const struct lb_addresses *a, const struct lb_addr *a
 	if (first == a->count || addresses_by_port(a->all[first].addr, addr))
 		return false;
 	return lb_addr_is_any(a->all[first].addr) || lb_addr_is_any(addr) ||
-	       addresses_entry_of(a, addr);
+	       lb_addresses_entry_of(a, addr);
 }
 
 bool lb_addresses_cover(const struct lb_addresses *a, const struct lb_addr *addr)

@@ -29,6 +29,9 @@ int lb_addresses_add(struct lb_addresses *a, const struct lb_rule_config *config
 		     const struct lb_rule *rule);
 /* Call this when all are added, and before the functions below. */
 void lb_addresses_sort(struct lb_addresses *a);
+/* Returns the entry of <addr>; NULL: there is none. */
+const struct lb_address *lb_addresses_entry_of(const struct lb_addresses *a,
+					       const struct lb_addr *addr);
 /* Returns the rule that listens at <addr>; NULL: none does. Any thread. */
 const struct lb_rule *lb_addresses_find(const struct lb_addresses *a, const struct lb_addr *addr);
 /* Whether a rule listens at an address that a socket for <addr> alone would conflict with. */

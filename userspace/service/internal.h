@@ -81,6 +81,7 @@ struct lb_service {
 	struct lb_same_host *same_host;   /* NULL: same_host_bypass is not in service */
 	struct lb_steer *steer;           /* NULL: no configuration has had `source: client` */
 	struct lb_ranges_service *ranges; /* NULL: no rule has a wide range of ports */
+	struct lb_via *via;               /* NULL: no listener has been opened yet */
 	struct lb_udp_store *udp_store;   /* NULL: no configuration has had a UDP rule */
 	struct lb_flow_limits limits;
 	struct lb_tls_secrets *secrets;

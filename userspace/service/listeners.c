@@ -16,6 +16,7 @@
 
 #include "base/array.h"
 #include "base/cleanup.h"
+#include "base/hidden.h"
 #include "base/listen_fds.h"
 #include "base/log.h"
 #include "config/listen.h"
@@ -27,6 +28,7 @@
 #include "service/rule.h"
 #include "tcp/session/accept.h"
 #include "tcp/session/listener.h"
+#include "tcp/sockets/keepalive.h"
 #include "udp/udp.h"
 #include "worker.h"
 
@@ -40,6 +42,7 @@ struct listening {
 	const struct lb_addresses *wanted;
 	size_t step;          /* counts two passes over <wanted> */
 	struct lb_address at; /* the current address */
+	int via;              /* lb_via_port() of its rule */
 	int err;
 	struct lb_udp *udp; /* it serves, so its worker does the work; NULL: the main thread does */
 	struct lb_listen_fds *handed;
@@ -93,20 +96,48 @@ static int listen_open_first(const struct listening *l)
 	return fd;
 }
 
+/* Returns a hidden socket for <worker>, or -errno. Those of one address form a reuseport group. */
+static int listen_open_hidden(const struct listening *l, uint32_t worker)
+{
+	struct lb_addr at = {0};
+	socklen_t len = sizeof(at);
+	LB_AUTO_CLOSE int fd = -1;
+	int err = 0;
+
+	if (!worker)
+		err = lb_hidden_find(SOCK_STREAM, l->at.addr->sa.sa_family, (uint16_t)l->via, &at);
+	else if (getsockname(lb_listener_fd(l->pending->all[l->first].listener), &at.sa, &len))
+		err = -errno;
+	fd = err ?: lb_accept_open(&at, false, true);
+	if (fd < 0)
+		return fd;
+	lb_keepalive_set(fd, &l->at.config->timeouts);
+	return lb_hidden_label(fd, l->at.addr) ?: LB_TAKE_FD(fd);
+}
+
+/* Returns a handed-in socket for the address that is bound as its rule wants, or -ENOENT. */
+static int listen_take(const struct listening *l)
+{
+	return lb_listen_fds_take(l->handed, l->bound->protocol, l->at.addr, l->via, false);
+}
+
 /*
  * Returns a socket for <worker>: one that was handed in for the address, else a new one.
  * -errno on failure.
  */
-static int listen_find_socket(const struct listening *l, uint32_t worker)
+static int listen_find_socket(struct listening *l, uint32_t worker)
 {
-	LB_AUTO_CLOSE int fd = lb_listen_fds_get(l->handed, l->at.addr);
+	LB_AUTO_CLOSE int fd = listen_take(l);
 	int err;
 
 	if (fd < 0 && l->adopted && !listen_may_add_own(l))
 		return listen_share(l, worker);
+	if (fd < 0 && l->via)
+		return listen_open_hidden(l, worker);
 	if (fd < 0)
 		return worker ? lb_rule_open_listener(l->at.config, l->at.addr, false)
 			      : listen_open_first(l);
+	l->adopted++;
 	err = lb_bound_check_devices(l->bound, l->at.addr, fd) ?: lb_accept_adopt(fd);
 	return err ? err : LB_TAKE_FD(fd);
 }
@@ -146,7 +177,10 @@ static void listen_log_refused(const struct listening *l)
 	char addr[LB_ADDR_STR_MAX];
 
 	lb_addr_format(l->at.addr, addr);
-	if (lb_service_is_up(l->s))
+	if (l->via > 0)
+		lb_err("%srule %s: cannot bind port %d of listen_via: %s",
+		       lb_service_is_up(l->s) ? "reload: " : "", name, l->via, why);
+	else if (lb_service_is_up(l->s))
 		lb_err("reload: rule %s: cannot listen on %s: %s", name, addr, why);
 	else if (l->err == -EAFNOSUPPORT)
 		lb_err("rule %s: the listener handed in for %s takes IPv4 clients too: it has to "
@@ -164,6 +198,16 @@ static void listen_log_refused(const struct listening *l)
 			name);
 }
 
+/* Adds a listener with the handed-in TCP socket <fd>, and closes <fd> on failure. */
+static int listen_adopt_tcp(struct listening *l, uint32_t worker, int fd)
+{
+	int err = lb_accept_adopt(fd);
+
+	if (err)
+		close(fd);
+	return err ?: listen_add(l, worker, fd);
+}
+
 /*
  * Takes the sockets that are left when the daemon before this one has more workers. None of them
  * may be closed: a client whose handshake is under way there would be refused
@@ -172,20 +216,10 @@ static void listen_log_refused(const struct listening *l)
 static int listen_take_rest(struct listening *l)
 {
 	uint32_t workers = l->s->workers_count;
-	int err = 0;
+	int err = 0, fd;
 
-	for (uint32_t i = 0; !err && workers && l->adopted == workers + i; i++) {
-		int fd = lb_listen_fds_get(l->handed, l->at.addr);
-
-		if (fd < 0)
-			break;
-		err = lb_accept_adopt(fd);
-		if (err)
-			close(fd);
-		else
-			err = listen_add(l, i % workers, fd);
-		l->adopted++;
-	}
+	while (!err && workers && (fd = listen_take(l)) >= 0)
+		err = listen_adopt_tcp(l, l->adopted++ % workers, fd);
 	return err;
 }
 
@@ -193,12 +227,8 @@ static int listen_open_tcp(struct listening *l)
 {
 	int err = 0;
 
-	for (uint32_t w = 0; w < l->s->workers_count && !err; w++) {
-		bool there = lb_listen_fds_has(l->handed, l->at.addr);
-
+	for (uint32_t w = 0; w < l->s->workers_count && !err; w++)
 		err = listen_add(l, w, listen_find_socket(l, w));
-		l->adopted += there;
-	}
 	if (!err && l->adopted)
 		l->pending->all[l->first].kept = true;
 	return err ?: listen_take_rest(l);
@@ -220,41 +250,99 @@ static int listen_bind_udp(const struct listening *l, struct lb_udp_listener **r
 	return err;
 }
 
-static int listen_open_udp(struct listening *l)
+/* Adds a listener with the handed-in UDP socket <fd>, and closes <fd> on failure. */
+static int listen_adopt_udp(struct listening *l, int fd)
 {
 	struct lb_pending_listener *to = listen_append(l, lb_service_udp_worker(l->s));
-	LB_AUTO_CLOSE int fd = lb_listen_fds_get_udp(l->handed, l->at.addr);
-	int err;
+	int err = to ? lb_accept_adopt_any(fd) : -ENOMEM;
 
+	err = err ?: lb_bound_check_devices(l->bound, l->at.addr, fd);
+	err = err ?: lb_udp_listener_new(&to->udp, l->at.rule, l->at.addr, fd);
+	if (err)
+		close(fd);
+	return err;
+}
+
+static int listen_open_udp(struct listening *l)
+{
+	struct lb_pending_listener *to;
+	int fd = listen_take(l);
+
+	if (fd >= 0) {
+		l->adopted = 1;
+		return listen_adopt_udp(l, fd);
+	}
+	to = listen_append(l, lb_service_udp_worker(l->s));
 	if (!to)
 		return -ENOMEM;
-	if (fd < 0)
-		return listen_bind_udp(l, &to->udp);
-	l->adopted = 1;
-	err = lb_accept_adopt_any(fd) ?: lb_bound_check_devices(l->bound, l->at.addr, fd);
-	if (!err)
-		err = lb_udp_listener_new(&to->udp, l->at.rule, l->at.addr, fd);
-	if (!err)
-		(void)LB_TAKE_FD(fd);
-	return err;
+	if (l->via)
+		return lb_udp_listener_open_hidden(&to->udp, l->at.rule, l->at.addr,
+						   (uint16_t)l->via);
+	return listen_bind_udp(l, &to->udp);
+}
+
+/* Takes the handed-in sockets that do not fit `listen_via`. They serve until they are replaced. */
+static int listen_take_replaced(struct listening *l)
+{
+	for (uint32_t i = 0;; i++) {
+		int protocol = l->bound->protocol, err;
+		int fd = lb_listen_fds_take(l->handed, protocol, l->at.addr, l->via, true);
+
+		if (fd < 0)
+			return 0;
+		err = protocol == IPPROTO_UDP ? listen_adopt_udp(l, fd)
+					      : listen_adopt_tcp(l, i % l->s->workers_count, fd);
+		if (err)
+			return err;
+		l->pending->all[l->pending->count - 1].kept = protocol == IPPROTO_TCP;
+		l->pending->via.replaces = true;
+	}
+}
+
+/* Opens the sockets of the address. Returns the first one, or -errno. */
+static int listen_open_sockets(struct listening *l)
+{
+	const struct lb_pending_listener *first;
+	char addr[LB_ADDR_STR_MAX];
+	int err;
+
+	/* The daemon's other sockets are bound later, and a fallback must not make that fail. */
+	if (!l->via && l->at.config->listen_via.port &&
+	    lb_config_needs_port(l->s->config, l->at.config, l->at.addr))
+		return -EADDRINUSE;
+	l->adopted = 0;
+	l->first = l->pending->count;
+	err = lb_config_is_udp(l->at.config) ? listen_open_udp(l) : listen_open_tcp(l);
+	if (err)
+		return err;
+	if (l->adopted && !l->takeover)
+		lb_info("rule %s: the listener at %s was handed in", l->at.config->name,
+			lb_addr_format(l->at.addr, addr));
+	first = &l->pending->all[l->first];
+	return first->udp ? lb_udp_listener_fd(first->udp) : lb_listener_fd(first->listener);
 }
 
 /* Listeners that are there already move to their new rule with the commit. */
 static int listen_open_address(struct listening *l)
 {
-	char addr[LB_ADDR_STR_MAX];
-	int err;
+	struct lb_pending_listeners *p = l->pending;
+	const struct lb_address *was =
+		lb_addresses_entry_of(l->udp ? &p->was_udp : &p->was, l->at.addr);
+	int fd, err;
 
-	l->adopted = 0;
-	l->first = l->pending->count;
-	if (lb_config_is_udp(l->at.config))
-		err = l->udp && lb_udp_listens_at(l->udp, l->at.addr) ? 0 : listen_open_udp(l);
-	else
-		err = lb_addresses_find(&l->pending->was, l->at.addr) ? 0 : listen_open_tcp(l);
-	if (!err && l->adopted && !l->takeover)
-		lb_info("rule %s: the listener at %s was handed in", l->at.config->name,
-			lb_addr_format(l->at.addr, addr));
-	return err;
+	l->via = lb_via_port(l->s->via, l->at.config);
+	if (was && lb_via_keeps(l->s->via, was, l->at.config) &&
+	    (!l->udp || lb_udp_listens_at(l->udp, l->at.addr)))
+		return 0;
+	p->via.replaces |= was && lb_via_replaces(l->s->via, was->config, l->at.config);
+	err = listen_take_replaced(l);
+	if (err || l->via == LB_VIA_CLOSED)
+		return err;
+	/* A reload may return to sockets that an earlier one has begun to replace. */
+	fd = was ? lb_bound_find(l->bound, l->at.addr, l->via) : -ENOENT;
+	if (fd < 0)
+		fd = listen_open_sockets(l);
+	return lb_via_note(&p->via, l->s->via, &l->at, fd);
 }
 
 /* Listeners on all addresses come in the second pass: see host/bound.h. */
@@ -276,7 +364,7 @@ static void listen_open_slice(void *arg)
 
 static void listen_list_sockets(struct lb_worker *w, uint32_t index, void *bound)
 {
-	lb_worker_visit_listeners(w, lb_bound_add, bound);
+	lb_worker_visit_tcp_listeners(w, lb_bound_add, bound);
 }
 
 /* Afterwards <bound> has a socket for each address. */
@@ -349,6 +437,7 @@ void lb_listen_close(struct lb_pending_listeners *p)
 		lb_udp_listener_free(&p->all[i].udp);
 	}
 	lb_ranges_end(&p->ranges);
+	lb_via_change_fini(&p->via);
 	free(p->all);
 	lb_addresses_free(&p->tcp);
 	lb_addresses_free(&p->udp);
@@ -364,7 +453,7 @@ int lb_listen_open(struct lb_pending_listeners *p, struct lb_listen_fds *handed,
 		.pending = p, .s = p->s, .handed = handed, .takeover = takeover};
 	LB_AUTO(lb_bound_free) struct lb_bound tcp = {.protocol = IPPROTO_TCP};
 	LB_AUTO(lb_bound_free) struct lb_bound udp = {.protocol = IPPROTO_UDP};
-	int err = 0;
+	int err = lb_via_prepare(p->s, p->s->config);
 
 	for (size_t i = 0; i < p->s->config->rules_count && !err; i++)
 		err = lb_listen_want(p, &p->s->rules[i], p->s->rules[i].config);
@@ -372,7 +461,10 @@ int lb_listen_open(struct lb_pending_listeners *p, struct lb_listen_fds *handed,
 	if (err)
 		return err;
 	listen_limit_segments(p, takeover);
-	return listen_open_all(l, &udp) ?: lb_ranges_serve(&p->s->ranges, p->s->config, &tcp, &udp);
+	err = listen_open_all(l, &udp) ?: lb_ranges_serve(&p->s->ranges, p->s->config, &tcp, &udp);
+	if (!err)
+		lb_via_commit(p->s->via, &p->via);
+	return err;
 }
 
 static void listen_start_first(struct lb_worker *w, uint32_t index, void *arg)
@@ -397,7 +489,8 @@ int lb_listen_accept(struct lb_pending_listeners *p, bool running)
 /* --- reload ----------------------------------------------------------------------------------- */
 
 /* Whether each TCP listener stays with its rule and its options. Neither list is sorted yet. */
-static bool listen_is_unchanged(const struct lb_addresses *was, const struct lb_addresses *is)
+static bool listen_is_unchanged(const struct lb_via *via, const struct lb_addresses *was,
+				const struct lb_addresses *is)
 {
 	if (was->count != is->count || was->wide_count || is->wide_count)
 		return false;
@@ -406,6 +499,7 @@ static bool listen_is_unchanged(const struct lb_addresses *was, const struct lb_
 
 		if (a->rule != b->rule ||
 		    (a->addr != b->addr && !lb_addr_equal(a->addr, b->addr)) ||
+		    !lb_via_keeps(via, a, b->config) ||
 		    !lb_difference_is_same(a->config, b->config, "timeouts"))
 			return false;
 	}
@@ -418,7 +512,7 @@ int lb_listen_prepare(struct lb_pending_listeners *p, const struct lb_config *fr
 	LB_AUTO(lb_bound_free) struct lb_bound tcp = {.protocol = IPPROTO_TCP};
 	LB_AUTO(lb_bound_free) struct lb_bound udp = {.protocol = IPPROTO_UDP};
 	struct lb_service *s = p->s;
-	int err = 0;
+	int err = lb_via_prepare(s, fresh);
 
 	for (size_t i = 0; i < s->rules_count && !err; i++) {
 		const struct lb_rule_config *c = s->rules[i].config;
@@ -427,12 +521,13 @@ int lb_listen_prepare(struct lb_pending_listeners *p, const struct lb_config *fr
 			err = lb_addresses_add(lb_config_is_udp(c) ? &p->was_udp : &p->was, c,
 					       &s->rules[i]);
 	}
-	p->keeps_tcp = !err && listen_is_unchanged(&p->was, &p->tcp);
+	p->keeps_tcp = !err && listen_is_unchanged(s->via, &p->was, &p->tcp);
 	if (p->keeps_tcp) {
 		lb_addresses_free(&p->was);
 		lb_addresses_free(&p->tcp);
 	}
 	lb_addresses_sort(&p->was);
+	lb_addresses_sort(&p->was_udp);
 	if (!err && !p->keeps_tcp)
 		err = listen_open_all(l, &tcp);
 	err = err ?: lb_service_add_udp(s, fresh) ?: listen_open_all(l, &udp);
@@ -484,5 +579,6 @@ void lb_listen_commit(struct lb_pending_listeners *p)
 	lb_ranges_end(&p->s->ranges);
 	p->s->ranges = LB_TAKE_PTR(p->ranges);
 	listen_limit_segments(p, false);
+	lb_via_commit(p->s->via, &p->via);
 	lb_workers_do(p->s->workers, p->s->workers_count, listen_move, p);
 }

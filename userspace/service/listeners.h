@@ -8,6 +8,7 @@
 #define LB_SERVICE_LISTENERS_H
 
 #include "service/addresses.h"
+#include "service/parts/via.h"
 
 struct lb_listen_fds;
 struct lb_listener;
@@ -29,6 +30,7 @@ struct lb_pending_listeners {
 		struct lb_udp_listener *udp;  /* the same, for a UDP rule */
 	} * all;
 	size_t count;
+	struct lb_via_change via;
 	struct lb_ranges_service
 		*ranges; /* owned: those of a reload, which the ones in force precede */
 	bool keeps_tcp;  /* the reload changes no TCP listener, so <tcp> and <was> are empty */

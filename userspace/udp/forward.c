@@ -471,6 +471,11 @@ static bool forward_find_socket(struct lb_udp *u, const struct lb_udp_flow_socke
 	const struct lb_addr *own = &p->message.own;
 	const struct lb_udp_listener *l = lb_udp_listener_at(u, own);
 
+	/*
+	 * For a device without checksum offload, udp_send_skb() leaves a partial checksum in joined
+	 * datagrams, which the rule of host/source_port.h would update like a complete one.
+	 */
+	p->singly = l && l->via;
 	if (l && !lb_udp_is_by_range(l, own))
 		p->socket = l->socket;
 	else if (s)

@@ -59,6 +59,7 @@ struct lb_udp_listener {
 	struct lb_udp_socket socket;
 	struct lb_timer wait; /* while its datagrams wait in the socket */
 	uint32_t overflows;   /* lb_udp_overflows_of() the socket, as far as it is counted */
+	uint16_t via;         /* lb_hidden_port() of the socket */
 	bool shared;          /* we have bound the socket with SO_REUSEPORT */
 	bool is_own;     /* we have bound the socket, so no service manager listens on after us */
 	bool needs_home; /* only the home can keep its flows */

@@ -298,13 +298,14 @@ void lb_udp_io_flush(struct lb_udp_io *io)
 
 void lb_udp_io_send(struct lb_udp_io *io, const struct lb_udp_parcel *p)
 {
-	uint32_t count = p->prefix.bytes ? lb_udp_message_count(&p->message) : 1;
+	const bool singly = p->singly || p->prefix.bytes;
+	uint32_t count = singly ? lb_udp_message_count(&p->message) : 1;
 
 	if (p->parcels)
 		__atomic_fetch_add(p->parcels, count, __ATOMIC_RELAXED);
 	for (uint32_t i = 0; i < count; i++) {
 		io->queue[io->queued] = *p;
-		if (p->prefix.bytes)
+		if (singly)
 			io->queue[io->queued].message = lb_udp_message_at(&p->message, i);
 		if (++io->queued == QUEUE_MAX)
 			lb_udp_io_flush(io);

@@ -6,8 +6,10 @@
 #include <unistd.h>
 
 #include "base/cleanup.h"
+#include "base/hidden.h"
 #include "config/listen.h"
 #include "host/bound.h"
+#include "host/source_port.h"
 #include "udp/internal.h"
 #include "udp/range.h"
 #include "udp/report.h"
@@ -49,6 +51,9 @@ int lb_udp_listener_bind_beside(const struct lb_udp_listener *l, const struct lb
 	const struct lb_udp_port *port = lb_udp_ports_find(l->reader->ports, lb_addr_port(own));
 	int beside = port && lb_udp_is_by_range(l, own) ? port->socket.fd : l->socket.fd, fd;
 
+	/* The rule has promised to leave its port to other programs. */
+	if (l->via)
+		return -EADDRINUSE;
 	lb_udp_range_yield(l->reader, lb_addr_port(own));
 	(void)listener_set(beside, SOL_SOCKET, SO_REUSEADDR, 1);
 	fd = listener_bind(own, l->shared, true, true);
@@ -119,6 +124,7 @@ int lb_udp_listener_new(struct lb_udp_listener **ret, const struct lb_rule *rule
 	l->rule = rule;
 	l->addr = *addr;
 	l->socket = socket;
+	l->via = lb_hidden_port(fd, NULL);
 	l->overflows = lb_udp_overflows_of(fd);
 	lb_timer_init(&l->wait, listener_on_waited);
 	*ret = l;
@@ -176,6 +182,27 @@ int lb_udp_listener_open(struct lb_udp_listener **ret, struct lb_udp *u, struct 
 	(*ret)->is_own = true;
 	lb_bound_add(bound, addr, fd);
 	return 0;
+}
+
+int lb_udp_listener_open_hidden(struct lb_udp_listener **ret, const struct lb_rule *rule,
+				const struct lb_addr *addr, uint16_t via)
+{
+	struct lb_addr at;
+	int err = lb_hidden_find(SOCK_DGRAM, addr->sa.sa_family, via, &at);
+	LB_AUTO_CLOSE int fd = err ?: listener_bind(&at, false, false, true);
+
+	if (fd < 0)
+		return fd;
+	err = lb_hidden_label(fd, addr) ?: lb_source_port_set(fd, lb_addr_port(addr));
+	err = err ?: lb_udp_listener_new(ret, rule, addr, fd);
+	if (!err)
+		(void)LB_TAKE_FD(fd);
+	return err;
+}
+
+int lb_udp_listener_fd(const struct lb_udp_listener *l)
+{
+	return l->socket.fd;
 }
 
 void lb_udp_listener_unshare(struct lb_udp_listener *l)
@@ -295,6 +322,23 @@ static void listener_read_rest(struct lb_udp_listener *l)
 			break;
 		lb_udp_read_listener(l);
 		lb_udp_settle(l->reader);
+	}
+}
+
+void lb_udp_close_replaced(struct lb_udp *u,
+			   bool (*is_replaced)(const struct lb_rule *rule, uint16_t via, void *arg),
+			   void *arg)
+{
+	LB_UDP_BARRIER(u);
+
+	for (struct lb_list *node = u->common->listeners.next; node != &u->common->listeners;) {
+		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
+
+		node = node->next;
+		if (!is_replaced(l->rule, l->via, arg))
+			continue;
+		listener_read_rest(l);
+		listener_close(l);
 	}
 }
 

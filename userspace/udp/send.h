@@ -52,6 +52,7 @@ struct lb_udp_parcel {
 	uint32_t *parcels; /* atomic: keeps <socket> open by counting its queued parcels; or NULL */
 	uint64_t tag;      /* for the callbacks of struct lb_udp_sender */
 	int error;         /* a positive errno; <message> is then what has not left */
+	bool singly;       /* its datagrams must leave without UDP_SEGMENT */
 	struct lb_udp_prefix prefix;
 };
 

@@ -80,6 +80,11 @@ struct lb_udp_listener;
 int lb_udp_listener_open(struct lb_udp_listener **ret, struct lb_udp *u, struct lb_bound *bound,
 			 const struct lb_rule *rule, const struct lb_addr *addr, bool shared,
 			 bool nonlocal);
+/* The same with a hidden socket at the port <via> (base/hidden.h). Any thread. */
+int lb_udp_listener_open_hidden(struct lb_udp_listener **ret, const struct lb_rule *rule,
+				const struct lb_addr *addr, uint16_t via);
+/* Returns the socket of <l>. */
+int lb_udp_listener_fd(const struct lb_udp_listener *l);
 /*
  * Makes a listener of <rule> with the datagram socket <fd>, which is bound to <addr>. It takes the
  * socket over on success. Returns 0 or -errno. Any thread.
@@ -94,6 +99,10 @@ void lb_udp_listener_free(struct lb_udp_listener **pl);
 int lb_udp_listen(struct lb_udp *u, struct lb_udp_listener **pl);
 /* Whether a listener is bound to exactly <addr>. */
 bool lb_udp_listens_at(const struct lb_udp *u, const struct lb_addr *addr);
+/* Closes the listeners for which is_replaced(rule, via, arg) holds, after reading them. */
+void lb_udp_close_replaced(struct lb_udp *u,
+			   bool (*is_replaced)(const struct lb_rule *rule, uint16_t via, void *arg),
+			   void *arg);
 /* Calls fn(arg, addr, fd) for each listener. */
 void lb_udp_visit_listeners(struct lb_udp *u,
 			    void (*fn)(void *arg, const struct lb_addr *addr, int fd), void *arg);

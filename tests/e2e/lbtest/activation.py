@@ -1,6 +1,15 @@
 # SPDX-License-Identifier: MIT
 """Socket activation without systemd."""
+import contextlib
+import ctypes
+import os
+import re
 import sys
+
+from .net import LB
+from .process import run
+
+_PIDFD_GETFD = 438
 
 # Executes the daemon with listeners from descriptor 3 on, as systemd passes them.
 HAND_IN = """
@@ -33,3 +42,31 @@ os.execv(sys.argv[2 + count], sys.argv[2 + count:])
 
 def hand_in(*listeners):
     return [sys.executable, "-c", HAND_IN, str(len(listeners)), *listeners]
+
+
+# The same for descriptors of another process.
+HAND_ON = f"""
+import ctypes, os, sys
+owner, fds = os.pidfd_open(int(sys.argv[1])), sys.argv[2].split(",")
+os.dup2(owner, 200, False)
+os.close(owner)
+for n, fd in enumerate(fds):
+    assert ctypes.CDLL(None).syscall({_PIDFD_GETFD}, 200, int(fd), 0) == 3 + n
+    os.set_inheritable(3 + n, True)
+os.environ.update(LISTEN_PID=str(os.getpid()), LISTEN_FDS=str(len(fds)))
+os.execv(sys.argv[3], sys.argv[3:])
+"""
+
+
+@contextlib.contextmanager
+def stored(d, port):
+    """Keeps the listeners of <d> at <port> open. Yields a command prefix that hands them in."""
+    listed = run(*d.net.inside(LB), "ss", "-Hlntup", f"sport = :{port}").stdout
+    owner = os.pidfd_open(d.pid)
+    copies = [ctypes.CDLL(None).syscall(_PIDFD_GETFD, owner, int(fd), 0)
+              for fd in re.findall(rf"pid={d.pid},fd=(\d+)", listed)]
+    try:
+        yield [sys.executable, "-c", HAND_ON, str(os.getpid()), ",".join(map(str, copies))]
+    finally:
+        for fd in owner, *copies:
+            os.close(fd)

@@ -143,7 +143,7 @@ class Values:
         denied.write_text("192.0.2.77\n")
         crl = str(ca.crl())
         self.values = {
-            "name": "renamed", "listen": f"{LB_ADDR[4]}:{LISTEN + 1}",
+            "name": "renamed", "listen": f"{LB_ADDR[4]}:{LISTEN + 1}", "listen_via.port": 4747,
             "backends[].addr": backend(2), "sni[].backends[].addr": backend(2),
             "backends[].service": "shop/api:80", "sni[].backends[].service": "shop/api:80",
             "backends[].name": "other", "sni[].backends[].name": "other",
@@ -203,7 +203,7 @@ class Values:
             "health_check": {"enabled": True, "interval_ms": 3600000, "timeout_ms": 2000,
                              "fall": 99},
             "passive_health": {"enabled": True},
-            "sticky": {"enabled": True},
+            "sticky": {"enabled": True}, "listen_via": {"port": 4746},
             "shared_limits": [{"name": "all", "max_connections": 1000}],
         }
         # Nobody answers for the names of services.

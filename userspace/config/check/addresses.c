@@ -173,10 +173,11 @@ static void addresses_check_address(struct check *c, uint32_t rule, const struct
 		break;
 	}
 	if (c->config->metrics_enabled && !lb_config_is_udp(&c->config->rules[rule]) &&
-	    lb_addr_overlap(listen, &c->config->metrics_addr))
+	    lb_config_listen_clashes(&c->config->rules[rule], listen, &c->config->metrics_addr))
 		addresses_complain_listen(c, rule, listen, "admin.metrics", "; move one of them");
 	if (c->config->cluster.enabled && lb_config_is_udp(&c->config->rules[rule]) &&
-	    lb_addr_overlap(listen, &c->config->cluster.bind_addr))
+	    lb_config_listen_clashes(&c->config->rules[rule], listen,
+				     &c->config->cluster.bind_addr))
 		addresses_complain_listen(c, rule, listen, "cluster.bind_addr",
 					  "; move one of them");
 	c->all[++c->count] = (struct listener){*listen, rule, *first, *alike};

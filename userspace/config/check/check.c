@@ -275,6 +275,7 @@ int lb_config_check(const struct lb_config *config, const struct lb_yaml_node *r
 		if (rule.config->is_skipped)
 			continue;
 		check_access_lists(&c, rule);
+		lb_config_check_via(rule.config, i, rule.node, notices);
 		lb_config_each_part(&config->rules[i], i, rule.node, notices, check_part, &c);
 	}
 	lb_config_check_cluster(config, root, notices);

@@ -67,6 +67,9 @@ int lb_config_check_addresses(const struct lb_config *config, const struct lb_ya
 /* The same for wide ranges of ports, in check/ranges.c. */
 void lb_config_check_ranges(const struct lb_config *config, const struct lb_yaml_node *root,
 			    struct lb_config_notices *notices);
+/* Checks that the rules with `listen_via` can have it, in check/via.c. */
+void lb_config_check_via(const struct lb_rule_config *rule, size_t index,
+			 const struct lb_yaml_node *node, struct lb_config_notices *notices);
 /* Checks the backends on unix sockets. Implemented in check/unix.c; called by lb_config_check(). */
 void lb_config_check_unix(const struct lb_config *config, const struct lb_rule_config *rule,
 			  size_t index, const struct lb_yaml_node *node,

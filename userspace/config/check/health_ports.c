@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* Checks that the addresses of `health_ports` are free, and that their paths can be answered. */
 #include "config/check/check.h"
+#include "config/listen.h"
 
 #define KEY_BYTES 96
 
@@ -26,7 +27,7 @@ static bool health_is_of_rule(const struct lb_rule_config *rule, const struct lb
 		if (port < lb_addr_port(&other) || port > rule->listen_on[i].port_max)
 			continue;
 		lb_addr_set_port(&other, port);
-		if (lb_addr_overlap(addr, &other))
+		if (lb_config_listen_clashes(rule, &other, addr))
 			return true;
 	}
 	return false;

@@ -747,6 +747,15 @@ static const struct lb_schema_word without_tls_words[] = {
 	{NULL, 0},
 };
 
+static const struct lb_schema_key listen_via_keys[] = {
+	{"port", PORT(lb_listen_via_config, port), RANGE(1, 65535), REQUIRED, EVERY_PATH,
+	 .help = "The port that the sockets occupy. Any number of rules can have the same one."},
+	{"fallback", BOOL(lb_listen_via_config, fallback), .def = "true", EVERY_PATH,
+	 .help = "Where the BPF program cannot run, bind those ports in `listen` that are free. "
+		 "With `false`, the rule has no listeners there."},
+};
+static const struct lb_schema_block listen_via_block = {KEYS(listen_via_keys)};
+
 static const struct lb_schema_key rule_keys[] = {
 	{"name", STRING(lb_rule_config, name), RANGE(1, 128), REQUIRED, EVERY_PATH, TCP_UDP,
 	 .help = "Name of the rule in logs, metrics and `lbctl`. Each rule needs a name of its "
@@ -761,6 +770,10 @@ static const struct lb_schema_key rule_keys[] = {
 	 TCP_UDP,
 	 .help = "Listen also at addresses that this host does not have yet, such as one that "
 		 "keepalived moves. See docs/ha.md."},
+	{"listen_via", BLOCK(lb_rule_config, listen_via, listen_via_block), RARE, TCP_UDP,
+	 .otherwise = "the rule binds its ports",
+	 .help = "Get the clients of `listen` without binding its ports, so that other programs "
+		 "can have them at the host's other addresses. See docs/ports.md."},
 	{"protocol", WORD(lb_rule_config, protocol, protocol_words), .def = "tcp", EVERY_PATH,
 	 TCP_UDP, .help = "Transport protocol."},
 	{"udp", BLOCK(lb_rule_config, udp, rule_udp_block), .rare = true,

@@ -84,7 +84,7 @@ extern const struct lb_part lb_part_admission, lb_part_bans, lb_part_graft, lb_p
 	lb_part_xdp, lb_part_xdp_hook, lb_part_floating, lb_part_setup, lb_part_passing,
 	lb_part_copies, lb_part_replica_handlers, lb_part_cluster, lb_part_withdrawal,
 	lb_part_succession, lb_part_changes, lb_part_sticky_tables, lb_part_saved_health,
-	lb_part_removed_backends;
+	lb_part_removed_backends, lb_part_via;
 
 struct lb_parts {
 	const struct lb_part *const *opening, *const *serving;

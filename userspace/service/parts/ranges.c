@@ -31,7 +31,7 @@ static int ranges_add(struct lb_ranges_plan *plan, const struct lb_listen_config
 		      const struct lb_bound *listeners)
 {
 	struct lb_range *range = &plan->ranges[plan->count];
-	int fd = lb_bound_find(listeners, &l->addr);
+	int fd = lb_bound_find(listeners, &l->addr, 0);
 
 	if (fd < 0)
 		return fd;

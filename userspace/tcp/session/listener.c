@@ -11,6 +11,7 @@
 
 #include "base/cleanup.h"
 #include "base/hash.h"
+#include "base/hidden.h"
 #include "tcp/session/accept.h"
 #include "tcp/sockets/keepalive.h"
 #include "tcp/sockets/segments.h"
@@ -19,8 +20,9 @@ struct lb_listener {
 	struct lb_list node;
 	const struct lb_rule *rule;
 	struct lb_addr addr;
-	int fd;  /* the socket until the listener is started; then -1 */
-	int mss; /* is set at the start; 0: none is */
+	uint16_t via; /* lb_hidden_port() of the socket */
+	int fd;       /* the socket until the listener is started; then -1 */
+	int mss;      /* is set at the start; 0: none is */
 	/* What was last set at the socket. A reload makes no system call for what stays. */
 	struct lb_timeouts_config timeouts;
 	uint8_t filter; /* see lb_listeners_visit_rules() */
@@ -37,6 +39,7 @@ int lb_listener_new(struct lb_listener **ret, const struct lb_rule *rule,
 		return -ENOMEM;
 	l->rule = rule;
 	l->addr = *addr;
+	l->via = lb_hidden_port(fd, NULL);
 	l->fd = fd;
 	l->acceptor.watch.fd = -1;
 	lb_list_init(&l->node);
@@ -173,6 +176,20 @@ void lb_listeners_hand_over(struct lb_list *listeners,
 		struct lb_listener *l = listener_of(listeners->next);
 
 		listener_stop(l, !is_kept(&l->addr, arg));
+	}
+}
+
+void lb_listeners_close_replaced(struct lb_list *listeners,
+				 bool (*is_replaced)(const struct lb_rule *rule, uint16_t via,
+						     void *arg),
+				 void *arg)
+{
+	for (struct lb_list *node = listeners->next; node != listeners;) {
+		struct lb_listener *l = listener_of(node);
+
+		node = node->next;
+		if (is_replaced(l->rule, l->via, arg))
+			listener_stop(l, true);
 	}
 }
 

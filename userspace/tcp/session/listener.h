@@ -62,6 +62,14 @@ void lb_listeners_hand_over(struct lb_list *listeners,
 void lb_listeners_hand(struct lb_list *listeners,
 		       const struct lb_rule *(*successor)(const struct lb_addr *addr, void *arg),
 		       void *arg);
+/*
+ * Closes the listeners for which is_replaced(rule, via, arg) holds, after accepting the connections
+ * in their backlogs. <via> is lb_hidden_port() of the socket.
+ */
+void lb_listeners_close_replaced(struct lb_list *listeners,
+				 bool (*is_replaced)(const struct lb_rule *rule, uint16_t via,
+						     void *arg),
+				 void *arg);
 /* lb_accept_admit() at a listener of the rule with <rule_index>, if there is one. */
 bool lb_listeners_admit(struct lb_list *listeners, uint32_t rule_index, int fd,
 			const struct lb_addr *client);

@@ -85,6 +85,8 @@ FULL = {"keep": True, "reason": "backend_limit"}
 simple("listen", "A A A", {"port": PORT + 2}, name="web", protocol="tcp",
        listen=[f"{LB_ADDR[4]}:{PORT}-{PORT + 2}"])
 simple("wide_range", "A A A", {"port": PORT + 2}, listen=[f"0.0.0.0:{PORT}-60000"])
+simple("listen_via", "A A A", listen=f"{LB_ADDR[4]}:{PORT}",
+       listen_via={"port": 4746, "fallback": False})
 simple("weights", "A A A B " * 3, ANY, backends=[{"addr": A, "weight": 3}, B],
        balance="weighted_round_robin")
 simple("drain", "B B B", backends=[{"addr": A, "drain": True}, B])
