@@ -76,7 +76,7 @@ def test_a_status_with_a_foreign_address_is_corrected_and_never_served(kube):
     assert kube.served(address) == "a" and "10.81.8.1" not in node.daemon.log
 
 
-def test_only_services_of_one_namespace_share_an_address_and_never_a_port(kube):
+def test_without_a_key_only_services_of_one_namespace_share_an_address_and_never_a_port(kube):
     kube.node().start("--pool", POOL)
     web = kube.service("web")
     address = web.address()
@@ -114,8 +114,9 @@ def test_a_service_loses_its_address_when_all_nodes_have_a_pool_without_it(kube)
         wait_equal(node.attracted, {SECOND, THIRD})
 
 
-def test_other_ports_of_the_host_are_closed_at_a_pool_address(kube):
-    node = kube.node().start("--pool", POOL)
+@pytest.mark.parametrize("listen_port", [4746, 0])
+def test_other_ports_of_the_host_are_closed_at_a_pool_address(kube, listen_port):
+    node = kube.node().start("--pool", POOL, "--listen-port", listen_port)
     for port, protocol in ((640, "TCP"), (80, "UDP"), (641, "TCP")):
         kube.keep(node.listen("::", port, protocol, 64001))
     kube.keep(node.listen("::", 642))
@@ -126,7 +127,7 @@ def test_other_ports_of_the_host_are_closed_at_a_pool_address(kube):
         assert refuses(kube, address, 640) and not refuses(kube, node.addr[family], 640)
         assert not kube.ask(address, 80, "UDP")
         # A Service that asks for the port of a program does not open it.
-        assert refuses(kube, address, 641) and refuses(kube, address, 642)
+        assert {kube.served(address, port) for port in (641, 642)} == {"a" if listen_port else "-"}
 
 
 def test_a_host_port_does_not_take_the_clients_of_a_pool_address(kube):

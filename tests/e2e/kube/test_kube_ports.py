@@ -1,12 +1,15 @@
 # SPDX-License-Identifier: MIT
 """Ports that another Service or program has. None of them holds up other ports."""
 import json
+import socket
 import time
 
 import pytest
 
-from lbtest.kube import ports_of, wait, wait_equal
+from lbtest.kube import BOTH, ports_of, wait, wait_equal
 from lbtest.kube_net import NODE_ADDR, PODS, POOL
+from lbtest.kube_pods import ask
+from lbtest.net import LB
 
 ADDR = NODE_ADDR[1][4]
 STRANGER = 64001
@@ -33,7 +36,9 @@ def test_a_port_belongs_to_the_first_service_that_asks_for_it(kube):
 @pytest.mark.parametrize("options, reserved, free", [
     ((), (22, 179, 2379, 2380, 6443, 10248, 10259, 30000, 32767), (23, 10260, 29999)),
     (("--reserved-ports", "80,90-92"), (80, 90, 92), (22, 93)),
-    (("--pool", POOL), (22, 30000), (23,))], ids=["default", "option", "pool"])
+    (("--pool", POOL, "--reserved-ports", "22"), (22,), (23, 30000)),
+    (("--pool", POOL, "--listen-port", 0), (22, 30000), (23,))],
+    ids=["default", "option", "pool", "bound"])
 def test_no_service_gets_a_reserved_port(kube, options, reserved, free):
     node = kube.node().start(*options)
     web = kube.service("web", reserved + free)
@@ -72,7 +77,8 @@ def test_a_socket_at_another_address_or_protocol_is_no_obstacle(kube):
     assert not kube.all_events(web)
 
 
-@pytest.mark.parametrize("options", [(), ("--pool", POOL)], ids=["nodes", "pool"])
+@pytest.mark.parametrize("options", [(), ("--pool", POOL, "--listen-port", 0)],
+                         ids=["nodes", "pool"])
 def test_the_daemon_can_start_although_ports_of_services_have_become_busy(kube, options):
     node = kube.node().start(*options)
     web = kube.service("web", [80, 620, 621, 622])
@@ -103,3 +109,84 @@ def test_ports_of_the_daemon_itself_hold_up_no_service(kube):
         wait(lambda s=service: dict(s.events()).keys() & {"PortBusy", "Refused"}, "an Event")
         kube.wait_served("a", ADDR, port + 100)
     assert node.reloads() and kube.served(ADDR, 631) == "b"
+
+
+def refusal(connect, *where):
+    """The error that a new client gets at once, or that its first datagram gets."""
+    try:
+        with connect(*where) as sock:
+            if sock.type == socket.SOCK_DGRAM:
+                ask(sock)
+    except OSError as error:
+        return type(error)
+    return None
+
+
+def test_an_address_of_the_pool_has_the_ports_of_the_nodes_programs_and_never_shows_them(kube):
+    node = kube.node().start("--pool", POOL)
+    pairs = [(port, protocol) for port in (22, 4789, 32400) for protocol in ("TCP", "UDP")]
+    programs = [kube.keep(node.listen("::", *pair, STRANGER)) for pair in pairs[:4]]
+    web = kube.service("web", [f"{protocol}/{port}" for port, protocol in pairs], families=(4, 6))
+    targets = [(web.address(family), *pair) for family in (4, 6) for pair in pairs]
+    for target in targets:
+        kube.wait_served("a", *target)
+    # Some programs come later, and the others restart.
+    for sock in programs:
+        sock.close()
+    programs = [kube.keep(node.listen("::", *pair, STRANGER)) for pair in pairs]
+    for program, pair in zip(programs, pairs):
+        program.settimeout(20)
+        kube.connect(ADDR, *pair).send(b"own")
+        assert kube.keep(program.accept()[0] if pair[1] == "TCP" else program).recv(9) == b"own"
+    assert {kube.served(*target) for target in targets} == {"a"} and not kube.all_events(web)
+    node.process.kill()
+    node.daemon.crash()
+    assert {refusal(kube.connect, *target) for target in targets} == {ConnectionRefusedError}
+
+
+def test_a_program_at_the_one_port_of_the_daemon_gets_an_event(kube):
+    node = kube.node()
+    kube.keep(node.listen("0.0.0.0", 4746, uid=STRANGER))
+    node.start("--pool", POOL)
+    kube.service("web").wait_event("PortBusy", "4746", "--listen-port")
+    node.stop()
+    node.start("--pool", POOL, "--listen-port", 4745)
+    kube.settle()
+
+
+@pytest.mark.parametrize("options", [(), ("--pool", POOL)], ids=["nodes", "pool"])
+def test_a_service_without_pods_refuses_new_clients_and_keeps_open_connections(kube, options):
+    def from_node(address, port, protocol):
+        kind = socket.SOCK_STREAM if protocol == "TCP" else socket.SOCK_DGRAM
+        sock = kube.keep(node.net.call(LB, socket.socket,
+                                       socket.AF_INET6 if ":" in address else socket.AF_INET, kind))
+        sock.settimeout(20)
+        sock.connect((address, port))
+        return sock
+    node = kube.node(defaults={"timeouts": {"drain_ms": 100}}).start(*options)
+    web = kube.service("web", BOTH, families=(4, 6))
+    targets = [(web.address(family), 80, protocol)
+               for family in (4, 6) for protocol in ("TCP", "UDP")]
+    for target in targets:
+        kube.wait_served("a", *target)
+    flows = [kube.connect(*target) for target in targets[::2]]
+    assert all(ask(flow) for flow in flows)
+    web.set_pods("")
+    kube.settle()
+    for target in targets:
+        assert refusal(kube.connect, *target) is ConnectionRefusedError
+        # The firewall fails the call with which a program of this host sends a datagram.
+        assert refusal(from_node, *target) in (ConnectionRefusedError, PermissionError)
+    web.set_pods("b")
+    for target in targets:
+        kube.wait_served("b", *target)
+    assert {ask(flow).pod for flow in flows} == {"a"}
+
+
+def test_clients_wait_for_a_pod_if_the_service_has_a_queue(kube):
+    node = kube.node().start("--pool", POOL)
+    web = kube.service("web", pods="", annotations={"queue": "10", "queue-timeout": "60s"})
+    wait_equal(node.attracted, {web.address()})
+    client = kube.connect(web.address())
+    web.set_pods("a")
+    assert ask(client).pod == "a"

@@ -18,7 +18,7 @@
  */
 #define RESERVED "22,179,2379-2380,4240,4789,5473,6081,6443,8472,10248-10259,30000-32767"
 #define TABLE    LB_ANNOUNCING_TABLE
-#define LISTEN   "0"
+#define LISTEN   "4746"
 #define LETTERS  "abcdefghijklmnopqrstuvwxyz0123456789"
 
 const char lb_kube_usage[] =
