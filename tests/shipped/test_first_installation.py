@@ -105,14 +105,22 @@ def test_the_cost_of_ten_addresses(cluster, record_property):
 def test_a_pod_that_cannot_announce_is_not_ready_and_stops_the_update(cluster):
     settings = dict(line.split("=") for line in
                     cluster.sh("cat /mnt/deploy/kube/default/settings.env").splitlines())
+    old = cluster.names("-n layer4-lb pods")
     cluster.configure(**settings, INTERFACE="missing0")
-    for place in ("-n layer4-lb", "--field-selector reason=CannotAnnounce"):
-        cluster.wait(f"kubectl get events {place} | grep 'cannot announce: .* named missing0'")
-    status = cluster.get("-n layer4-lb daemonset/layer4-lb-kube")["status"]
-    assert status["updatedNumberScheduled"] < 2
-    cluster.wait_answers(cluster.targets("web"), cluster.pods)
-    cluster.configure(**settings)
+    try:
+        for place in ("-n layer4-lb", "--field-selector reason=CannotAnnounce"):
+            cluster.wait(f"kubectl get events {place} | grep 'cannot announce: .* named missing0'")
+        cluster.wait_answers(cluster.targets("web"), cluster.pods)
+        pods = cluster.get("-n layer4-lb pods")["items"]
+        assert len(pods) == 3 and old == {
+            pod["metadata"]["name"] for pod in pods
+            if {"type": "Ready", "status": "True"} in (
+                {key: entry[key] for key in ("type", "status")}
+                for entry in pod["status"]["conditions"])}
+    finally:
+        cluster.configure(**settings)
     cluster.settle()
+    cluster.wait_answers(cluster.targets("git"), {"git"})
 
 
 def remove(cluster):

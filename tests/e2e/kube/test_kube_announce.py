@@ -96,7 +96,7 @@ def test_the_next_pod_takes_over_without_moving_an_address(kube):
     wait_equal(other.state, "")
     new = kube.keep(Announcer(old.node)).start()
     wait_equal(new.state, "")
-    assert "next pod" in old.state() and len(old.pids()) == 1
+    assert not old.state() and len(old.pids()) == 1
     old.stop()
     # A further address needs a reload and an election, so the other node has had its chance.
     later = kube.service("later").address()

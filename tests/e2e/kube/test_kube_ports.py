@@ -181,12 +181,3 @@ def test_a_service_without_pods_refuses_new_clients_and_keeps_open_connections(k
     for target in targets:
         kube.wait_served("b", *target)
     assert {ask(flow).pod for flow in flows} == {"a"}
-
-
-def test_clients_wait_for_a_pod_if_the_service_has_a_queue(kube):
-    node = kube.node().start("--pool", POOL)
-    web = kube.service("web", pods="", annotations={"queue": "10", "queue-timeout": "60s"})
-    wait_equal(node.attracted, {web.address()})
-    client = kube.connect(web.address())
-    web.set_pods("a")
-    assert ask(client).pod == "a"

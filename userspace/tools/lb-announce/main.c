@@ -42,7 +42,7 @@ struct announce {
 	int lock;            /* -1: this pod is silent */
 	uint64_t ready_ms;   /* when the daemon was last ready */
 	uint64_t asked_ms;   /* when this process last asked for the lock */
-	uint64_t yielded_ms; /* when it gave the lock away; 0: its daemon has been unready since */
+	uint64_t yielded_ms; /* when it gave the lock away; 0: no other pod has it from us */
 	uint64_t trouble_ms; /* since when there is trouble; 0: there is none */
 	char state[LB_ANNOUNCING_LINE_MAX];
 };
@@ -74,7 +74,7 @@ static void announce_set_state(struct announce *a, const char *prefix, const cha
 	if (!strcmp(state, a->state) || lb_text_file_replace(LB_ANNOUNCING_STATE, state, 0644))
 		return;
 	lb_log(strcmp(prefix, LB_ANNOUNCING_FAULT) ? LB_LOG_INFO : LB_LOG_ERROR, "%s",
-	       *state ? state : "this pod announces the node's addresses");
+	       *state ? state : "ready");
 	strcpy(a->state, state);
 }
 
@@ -119,6 +119,10 @@ static void announce_seek_lock(struct announce *a)
 	}
 }
 
+/*
+ * A pod that has yielded stays ready while the next one has the lock. Kubernetes would otherwise
+ * delete it, and go on to the next node although the new pod cannot announce.
+ */
 static void announce_step(struct announce *a)
 {
 	const bool ready = announce_is_daemon_ready(a->options);
@@ -127,21 +131,23 @@ static void announce_step(struct announce *a)
 	if (ready)
 		a->ready_ms = now_ms;
 	else
-		a->yielded_ms = a->trouble_ms = 0;
+		a->trouble_ms = 0;
 	if (a->lock >= 0 && lb_announce_lock_is_wanted(a->lock)) {
 		lb_announce_speaker_hand_over(&a->speaker);
 		announce_release(a);
 		a->yielded_ms = now_ms;
-		announce_set_state(a, "", "the next pod announces the node's addresses");
-	} else if (a->lock >= 0 && now_ms >= a->ready_ms + GRACE_MS) {
+		announce_set_state(a, "", "");
+		lb_info("the next pod takes over");
+	}
+	if (a->lock < 0 && (ready || a->yielded_ms))
+		announce_seek_lock(a);
+	if (a->lock >= 0 && now_ms >= a->ready_ms + GRACE_MS) {
 		lb_announce_speaker_withdraw(&a->speaker);
 		announce_release(a);
 	}
-	if (a->lock < 0 && ready)
-		announce_seek_lock(a);
 	if (a->lock >= 0)
 		lb_announce_speaker_run(&a->speaker);
-	if (!ready)
+	if (!ready && !a->yielded_ms)
 		announce_set_state(a, "", "the daemon is not ready");
 	else if (a->lock >= 0)
 		announce_report(a, a->speaker.task.trouble);

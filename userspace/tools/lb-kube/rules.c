@@ -325,7 +325,7 @@ static struct lb_kube_rule rules_build_one(const struct draft *d, struct lb_addr
 		rules_use_node_ports(d, &e);
 		rules_check_nodes(d, ready && e.count > 1, rule);
 	}
-	if (!e.count && !json_object_get(rule, "queue"))
+	if (!e.count)
 		rules_refuse_clients(d, rule, &r);
 	json_object_set_new(rule, "backends", rules_backends(d, &e));
 	rules_print(d, rule, &r);
