@@ -175,7 +175,9 @@ static void run_serve(struct lb_run *r)
 		ms = run_min_timeout(ms, lb_withdraw_look(r->service->withdrawal));
 		ms = run_min_timeout(ms, lb_succession_look(r->service->succession));
 		ms = run_min_timeout(ms, lb_start_exporter_again(r->service));
-		ms = run_min_timeout(ms, lb_via_look(r->service));
+		/* The listeners must stay as they were offered to the next daemon. */
+		if (lb_takeover_offer_timeout(r->offer) < 0)
+			ms = run_min_timeout(ms, lb_via_look(r->service));
 		ms = run_min_timeout(ms, lb_log_flush());
 		lb_takeover_offer_poll(r->offer, fds + 2);
 		/* An edit waits for the end of a takeover, which it would spoil. */
