@@ -71,7 +71,7 @@ def test_the_service_of_the_guide_has_the_port_of_sshd(cluster):
 
 
 def test_only_lb_kube_has_the_token_which_reads_one_secret(cluster):
-    token = cluster.sh("cat /proc/$(pidof lb-kube)/root/etc/lb-kube/token")
+    token = cluster.sh("cd /proc/$(pidof lb-kube); cat root/etc/lb-kube/token")
     assert not cluster.host.attempt("""cd /proc/$(pidof lb-announce)
         grep -rlsF -f - --exclude-dir={proc,sys} environ root/""", token).stdout
     for action, answer in (("get secret/layer4-lb-cluster-key", "yes"), ("get secrets", "no"),
@@ -138,7 +138,7 @@ def test_after_the_removal_the_hosts_are_as_before(cluster):
 def test_a_move_from_metallb_refuses_no_client(cluster, under_load):
     """As with MetalLB, kube-proxy serves the address of the status, and node 2 answers for it."""
     cluster.sh("kubectl delete services --field-selector spec.type=LoadBalancer")
-    cluster.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "metallb-system"}})
+    cluster.sh("kubectl create namespace metallb-system")
     cluster.sh("kubectl create deployment -n metallb-system controller --image=web:1")
     cluster.sh("kubectl expose deployment web --type=LoadBalancer --port=80 --target-port=8000")
     cluster.sh("kubectl patch service web --subresource=status --patch-file=/dev/stdin",

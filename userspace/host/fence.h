@@ -33,7 +33,7 @@ struct lb_fence {
  * Replaces the table in one step, unless it is right. Without addresses, removes it. 0 or -errno.
  */
 int lb_fence_set(const struct lb_fence *f);
-/* Calls <fn> for each port that <table> lists as open or closed. 0, also without a table, or -errno. */
+/* Calls <fn> for each port that <table> lists as open or closed, if it exists. 0 or -errno. */
 int lb_fence_each_port(const char *table, void (*fn)(void *arg, const struct lb_fence_port *p),
 		       void *arg);
 /* Whether the kernel lacks the module nft_socket, which <bars_wildcards> needs. */

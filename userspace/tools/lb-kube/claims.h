@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Which Service has which address and port, as the lists `ingress` in their status say. That is the
- * only record. If two lists contradict each other, the older Service wins, unless it has caused that
- * by a change of its sharing key. Without a pool, a port is claimed on all addresses. Pure.
+ * only record. If two lists contradict each other, the older Service wins, unless it has caused
+ * that by a change of its sharing key. Without a pool, a port is claimed on all addresses. Pure.
  */
 #ifndef LB_TOOLS_KUBE_CLAIMS_H
 #define LB_TOOLS_KUBE_CLAIMS_H
