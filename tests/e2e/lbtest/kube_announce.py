@@ -40,7 +40,7 @@ class Announcer:
     def pids(self):
         """That of lb-announce, and then those of its descendants."""
         found = [self.process.pid]
-        for pid in found:  # pylint: disable=modified-iterating-list
+        for pid in found:
             found += map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())
         return found[1:]
 

@@ -97,7 +97,7 @@ static void bgp_read_line(const struct lb_announce_options *o, const char *line,
 	if (s->peer)
 		return;
 	s->peer = &o->peers[i];
-	strcpy(s->error, *error ? error : "no answer");
+	snprintf(s->error, sizeof(s->error), "%s", *error ? error : "no answer");
 }
 
 /* The answer's last line has the code 0000. */

@@ -75,7 +75,7 @@ static void announce_set_state(struct announce *a, const char *prefix, const cha
 		return;
 	lb_log(strcmp(prefix, LB_ANNOUNCING_FAULT) ? LB_LOG_INFO : LB_LOG_ERROR, "%s",
 	       *state ? state : "ready");
-	strcpy(a->state, state);
+	memcpy(a->state, state, sizeof(state));
 }
 
 static void announce_report(struct announce *a, const char *trouble)

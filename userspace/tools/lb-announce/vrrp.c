@@ -64,7 +64,7 @@ static uint32_t vrrp_choose_interface(const struct printer *p, const struct lb_a
 
 	if (*o->interface)
 		return if_nametoindex(o->interface);
-	for (const struct lb_assignment *a = p->own; a < p->own + p->own_count; a++)
+	for (const struct lb_assignment *a = p->own; a && a < p->own + p->own_count; a++)
 		if (lb_network_has(&a->network, addr) && !lb_addr_equal(&a->addr, addr) &&
 		    (!best || a->network.bits > best->network.bits))
 			best = a;
@@ -74,7 +74,7 @@ static uint32_t vrrp_choose_interface(const struct printer *p, const struct lb_a
 /* VRRP needs a sender: for IPv6 a link-local address. */
 static bool vrrp_has_sender(const struct printer *p, uint32_t ifindex, const struct lb_addr *addr)
 {
-	for (const struct lb_assignment *a = p->own; a < p->own + p->own_count; a++)
+	for (const struct lb_assignment *a = p->own; a && a < p->own + p->own_count; a++)
 		if (a->ifindex == ifindex && a->addr.sa.sa_family == addr->sa.sa_family &&
 		    (addr->sa.sa_family == AF_INET ||
 		     IN6_IS_ADDR_LINKLOCAL(&a->addr.in6.sin6_addr)))

@@ -166,7 +166,7 @@ static int network_note(struct lb_kube_network *n, int err, const char *what)
 	snprintf(trouble, sizeof(trouble), "cannot set up %s: %s", what, strerror(-err));
 	if (strcmp(trouble, n->trouble))
 		lb_err("%s", trouble);
-	strcpy(n->trouble, trouble);
+	memcpy(n->trouble, trouble, sizeof(trouble));
 	return err;
 }
 
