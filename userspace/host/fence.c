@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See fence.h. The messages are written here because libnftables would also parse the tables of
- * other programs, and has the licence GPL. With IPv4 alone, the table is:
+ * See fence.h. With IPv4 alone, the table is:
  *
  *   chain ports {
  *           type filter hook prerouting priority dstnat - 10
@@ -35,7 +34,7 @@
 #include "base/cleanup.h"
 #include "base/hash.h"
 #include "host/nftables.h"
-#include "host/nftables_message.h"
+#include "host/nftables_batch.h"
 
 #define PRIORITY (-110)
 #define LOOPBACK 1
@@ -67,61 +66,6 @@ struct comment {
 	char text[17];
 };
 
-struct batch {
-	const struct lb_fence *fence;
-	char *bytes;
-	struct nlmsghdr *n; /* the last message */
-	/* Its nests that are still open: a list, an item of it, and that item's data. */
-	struct nlattr *nests[3];
-	size_t depth;
-	uint32_t sets;
-};
-
-/* --- messages --------------------------------------------------------------------------------- */
-
-static void fence_nest(struct batch *b, uint16_t type)
-{
-	b->nests[b->depth++] = mnl_attr_nest_start(b->n, type);
-}
-
-static void fence_unnest(struct batch *b, size_t depth)
-{
-	while (b->depth > depth)
-		mnl_attr_nest_end(b->n, b->nests[--b->depth]);
-}
-
-static void fence_header(struct batch *b, uint16_t type, uint16_t flags)
-{
-	struct nfgenmsg *m;
-
-	fence_unnest(b, 0);
-	b->n = lb_netlink_request(b->n ? mnl_nlmsg_get_payload_tail(b->n) : b->bytes, type, flags);
-	m = mnl_nlmsg_put_extra_header(b->n, sizeof(*m));
-	m->nfgen_family = NFPROTO_INET;
-	m->res_id = htons(NFNL_SUBSYS_NFTABLES);
-}
-
-/* All kinds of objects name their table in the same attribute. */
-static void fence_message(struct batch *b, uint16_t type)
-{
-	fence_header(b, NFNL_SUBSYS_NFTABLES << 8 | type,
-		     type == NFT_MSG_DELTABLE ? 0 : NLM_F_CREATE | NLM_F_APPEND);
-	mnl_attr_put_strz(b->n, NFTA_TABLE_NAME, b->fence->table);
-}
-
-static void fence_number(struct batch *b, uint16_t type, uint32_t value)
-{
-	mnl_attr_put_u32(b->n, type, htonl(value));
-}
-
-static void fence_value(struct batch *b, uint16_t type, const void *value, size_t len)
-{
-	struct nlattr *nest = mnl_attr_nest_start(b->n, type);
-
-	mnl_attr_put(b->n, NFTA_DATA_VALUE, len, value);
-	mnl_attr_nest_end(b->n, nest);
-}
-
 /* --- sets ------------------------------------------------------------------------------------- */
 
 /* Writes address, protocol and port, each padded to four bytes. */
@@ -150,221 +94,175 @@ static struct lb_fence_port fence_item(const struct lb_fence *f, enum set set, s
 	return set == OPEN ? f->open[i] : f->closed[i];
 }
 
-static void fence_put_set(struct batch *b, const struct family *f, enum set set)
+static void fence_put_set(struct lb_nft_batch *b, const struct lb_fence *fence,
+			  const struct family *f, enum set set)
 {
-	const size_t count = fence_count(b->fence, set);
+	const size_t count = fence_count(fence, set);
 	const uint32_t len = f->len + (set == ADDRESSES ? 0 : 8);
 	const char *name = f->sets[set];
 
-	fence_message(b, NFT_MSG_NEWSET);
+	lb_nft_put_message(b, NFT_MSG_NEWSET);
 	mnl_attr_put_strz(b->n, NFTA_SET_NAME, name);
-	fence_number(b, NFTA_SET_ID, ++b->sets);
-	fence_number(b, NFTA_SET_KEY_TYPE, set == ADDRESSES ? f->type : TYPE_WITH_PORT(f->type));
-	fence_number(b, NFTA_SET_KEY_LEN, len);
+	lb_nft_put_number(b, NFTA_SET_ID, f->number * SETS + set);
+	lb_nft_put_number(b, NFTA_SET_KEY_TYPE,
+			  set == ADDRESSES ? f->type : TYPE_WITH_PORT(f->type));
+	lb_nft_put_number(b, NFTA_SET_KEY_LEN, len);
 	for (size_t i = 0, written = 0; i < count; i++) {
-		const struct lb_fence_port item = fence_item(b->fence, set, i);
+		const struct lb_fence_port item = fence_item(fence, set, i);
 		uint8_t key[24];
 
 		if (item.addr.sa.sa_family != f->number)
 			continue;
 		if (written++ % MESSAGE_ELEMENTS == 0) {
-			fence_message(b, NFT_MSG_NEWSETELEM);
+			lb_nft_put_message(b, NFT_MSG_NEWSETELEM);
 			mnl_attr_put_strz(b->n, NFTA_SET_ELEM_LIST_SET, name);
-			fence_nest(b, NFTA_SET_ELEM_LIST_ELEMENTS);
+			lb_nft_nest(b, NFTA_SET_ELEM_LIST_ELEMENTS);
 		}
 		fence_key(item, key);
-		fence_nest(b, NFTA_LIST_ELEM);
-		fence_value(b, NFTA_SET_ELEM_KEY, key, len);
-		fence_unnest(b, 1);
+		lb_nft_nest(b, NFTA_LIST_ELEM);
+		lb_nft_put_value(b, NFTA_SET_ELEM_KEY, key, len);
+		lb_nft_unnest(b, 1);
 	}
 }
 
 /* --- expressions: all but the parts of a concatenation use the first register ----------------- */
 
-static void fence_expression(struct batch *b, const char *name)
+static void fence_load(struct lb_nft_batch *b, uint32_t base, uint32_t offset, uint32_t len,
+		       uint32_t reg)
 {
-	fence_unnest(b, 1);
-	fence_nest(b, NFTA_LIST_ELEM);
-	mnl_attr_put_strz(b->n, NFTA_EXPR_NAME, name);
-	fence_nest(b, NFTA_EXPR_DATA);
+	lb_nft_put_expression(b, "payload");
+	lb_nft_put_number(b, NFTA_PAYLOAD_BASE, base);
+	lb_nft_put_number(b, NFTA_PAYLOAD_OFFSET, offset);
+	lb_nft_put_number(b, NFTA_PAYLOAD_LEN, len);
+	lb_nft_put_number(b, NFTA_PAYLOAD_DREG, reg);
 }
 
-static void fence_load_meta(struct batch *b, uint32_t key, uint32_t reg)
+static void fence_look_up(struct lb_nft_batch *b, const char *set, uint32_t flags)
 {
-	fence_expression(b, "meta");
-	fence_number(b, NFTA_META_KEY, key);
-	fence_number(b, NFTA_META_DREG, reg);
-}
-
-static void fence_load(struct batch *b, uint32_t base, uint32_t offset, uint32_t len, uint32_t reg)
-{
-	fence_expression(b, "payload");
-	fence_number(b, NFTA_PAYLOAD_BASE, base);
-	fence_number(b, NFTA_PAYLOAD_OFFSET, offset);
-	fence_number(b, NFTA_PAYLOAD_LEN, len);
-	fence_number(b, NFTA_PAYLOAD_DREG, reg);
-}
-
-static void fence_compare(struct batch *b, uint32_t op, const void *value, size_t len)
-{
-	fence_expression(b, "cmp");
-	fence_number(b, NFTA_CMP_SREG, NFT_REG_1);
-	fence_number(b, NFTA_CMP_OP, op);
-	fence_value(b, NFTA_CMP_DATA, value, len);
-}
-
-static void fence_match_meta(struct batch *b, uint32_t key, uint8_t value)
-{
-	fence_load_meta(b, key, NFT_REG_1);
-	fence_compare(b, NFT_CMP_EQ, &value, 1);
-}
-
-static void fence_look_up(struct batch *b, const char *set, uint32_t flags)
-{
-	fence_expression(b, "lookup");
+	lb_nft_put_expression(b, "lookup");
 	mnl_attr_put_strz(b->n, NFTA_LOOKUP_SET, set);
-	fence_number(b, NFTA_LOOKUP_SREG, NFT_REG_1);
-	fence_number(b, NFTA_LOOKUP_FLAGS, flags);
+	lb_nft_put_number(b, NFTA_LOOKUP_SREG, NFT_REG_1);
+	lb_nft_put_number(b, NFTA_LOOKUP_FLAGS, flags);
 }
 
 /* Each use loads the address again, because nft(8) cannot print a register that is used twice. */
-static void fence_load_address(struct batch *b, const struct family *f)
+static void fence_load_address(struct lb_nft_batch *b, const struct family *f)
 {
 	fence_load(b, NFT_PAYLOAD_NETWORK_HEADER, f->offset, f->len, NFT_REG_1);
 }
 
-static void fence_match_address(struct batch *b, const struct family *f)
+static void fence_match_address(struct lb_nft_batch *b, const struct family *f)
 {
-	fence_match_meta(b, NFT_META_NFPROTO, f->number);
+	lb_nft_match_meta(b, NFT_META_NFPROTO, f->number);
 	fence_load_address(b, f);
 	fence_look_up(b, f->sets[ADDRESSES], 0);
 }
 
-static void fence_match_port(struct batch *b, const struct family *f, enum set set, uint32_t flags)
+static void fence_match_port(struct lb_nft_batch *b, const struct family *f, enum set set,
+			     uint32_t flags)
 {
 	const uint32_t behind = NFT_REG32_00 + f->len / 4;
 
 	fence_load_address(b, f);
-	fence_load_meta(b, NFT_META_L4PROTO, behind);
+	lb_nft_load_meta(b, NFT_META_L4PROTO, behind);
 	fence_load(b, NFT_PAYLOAD_TRANSPORT_HEADER, offsetof(struct tcphdr, th_dport), 2,
 		   behind + 1);
 	fence_look_up(b, f->sets[set], flags);
 }
 
 /* The search runs the programs at sk_lookup, so it finds the socket that the packet will get. */
-static void fence_match_wildcard(struct batch *b)
+static void fence_match_wildcard(struct lb_nft_batch *b)
 {
-	fence_expression(b, "socket");
-	fence_number(b, NFTA_SOCKET_KEY, NFT_SOCKET_WILDCARD);
-	fence_number(b, NFTA_SOCKET_DREG, NFT_REG_1);
-	fence_compare(b, NFT_CMP_EQ, &(uint8_t){1}, 1);
+	lb_nft_put_expression(b, "socket");
+	lb_nft_put_number(b, NFTA_SOCKET_KEY, NFT_SOCKET_WILDCARD);
+	lb_nft_put_number(b, NFTA_SOCKET_DREG, NFT_REG_1);
+	lb_nft_compare(b, NFT_CMP_EQ, &(uint8_t){1}, 1);
 }
 
-static void fence_accept(struct batch *b)
+static void fence_accept(struct lb_nft_batch *b)
 {
 	struct nlattr *data, *verdict;
 
-	fence_expression(b, "immediate");
-	fence_number(b, NFTA_IMMEDIATE_DREG, NFT_REG_VERDICT);
+	lb_nft_put_expression(b, "immediate");
+	lb_nft_put_number(b, NFTA_IMMEDIATE_DREG, NFT_REG_VERDICT);
 	data = mnl_attr_nest_start(b->n, NFTA_IMMEDIATE_DATA);
 	verdict = mnl_attr_nest_start(b->n, NFTA_DATA_VERDICT);
-	fence_number(b, NFTA_VERDICT_CODE, NF_ACCEPT);
+	lb_nft_put_number(b, NFTA_VERDICT_CODE, NF_ACCEPT);
 	mnl_attr_nest_end(b->n, verdict);
 	mnl_attr_nest_end(b->n, data);
 }
 
 /* Accepts the packet unless the bits <mask> of the register have <value>. */
-static void fence_accept_unless(struct batch *b, const void *mask, const void *value, size_t len)
+static void fence_accept_unless(struct lb_nft_batch *b, const void *mask, const void *value,
+				size_t len)
 {
-	fence_expression(b, "bitwise");
-	fence_number(b, NFTA_BITWISE_SREG, NFT_REG_1);
-	fence_number(b, NFTA_BITWISE_DREG, NFT_REG_1);
-	fence_number(b, NFTA_BITWISE_LEN, len);
-	fence_value(b, NFTA_BITWISE_MASK, mask, len);
-	fence_value(b, NFTA_BITWISE_XOR, &(uint32_t){0}, len);
-	fence_compare(b, NFT_CMP_NEQ, value, len);
+	lb_nft_mask(b, mask, len);
+	lb_nft_compare(b, NFT_CMP_NEQ, value, len);
 	fence_accept(b);
 }
 
 /* --- chains ----------------------------------------------------------------------------------- */
 
-static void fence_chain(struct batch *b, const char *name, const char *type, uint32_t hook)
+static void fence_put_loopback(struct lb_nft_batch *b, const struct comment *comment)
 {
-	fence_message(b, NFT_MSG_NEWCHAIN);
-	mnl_attr_put_strz(b->n, NFTA_CHAIN_NAME, name);
-	mnl_attr_put_strz(b->n, NFTA_CHAIN_TYPE, type);
-	fence_nest(b, NFTA_CHAIN_HOOK);
-	fence_number(b, NFTA_HOOK_HOOKNUM, hook);
-	fence_number(b, NFTA_HOOK_PRIORITY, (uint32_t)PRIORITY);
-}
-
-static void fence_rule(struct batch *b, const char *chain)
-{
-	fence_message(b, NFT_MSG_NEWRULE);
-	mnl_attr_put_strz(b->n, NFTA_RULE_CHAIN, chain);
-	fence_nest(b, NFTA_RULE_EXPRESSIONS);
-}
-
-static void fence_put_loopback(struct batch *b, const struct comment *comment)
-{
-	fence_rule(b, "ports");
-	fence_load_meta(b, NFT_META_IIF, NFT_REG_1);
-	fence_compare(b, NFT_CMP_EQ, &(uint32_t){LOOPBACK}, 4);
+	lb_nft_put_rule(b, "ports");
+	lb_nft_load_meta(b, NFT_META_IIF, NFT_REG_1);
+	lb_nft_compare(b, NFT_CMP_EQ, &(uint32_t){LOOPBACK}, 4);
 	fence_accept(b);
-	fence_unnest(b, 0);
+	lb_nft_unnest(b, 0);
 	mnl_attr_put(b->n, NFTA_RULE_USERDATA, sizeof(*comment), comment);
 }
 
-static void fence_put_exceptions(struct batch *b, const char *chain)
+static void fence_put_exceptions(struct lb_nft_batch *b, const char *chain)
 {
-	fence_rule(b, chain);
-	fence_match_meta(b, NFT_META_L4PROTO, IPPROTO_TCP);
+	lb_nft_put_rule(b, chain);
+	lb_nft_match_meta(b, NFT_META_L4PROTO, IPPROTO_TCP);
 	fence_load(b, NFT_PAYLOAD_TRANSPORT_HEADER, offsetof(struct tcphdr, th_flags), 1,
 		   NFT_REG_1);
 	fence_accept_unless(b, &(uint8_t){TH_SYN | TH_ACK}, &(uint8_t){TH_SYN}, 1);
 
 	for (int v6 = 0; v6 < 2; v6++) {
-		fence_rule(b, chain);
-		fence_match_meta(b, NFT_META_L4PROTO, v6 ? IPPROTO_ICMPV6 : IPPROTO_ICMP);
+		lb_nft_put_rule(b, chain);
+		lb_nft_match_meta(b, NFT_META_L4PROTO, v6 ? IPPROTO_ICMPV6 : IPPROTO_ICMP);
 		fence_accept(b);
 	}
 }
 
 /* Only a first fragment has a port, but nft_payload_fast_eval() of Linux 6.12 reads one in all. */
-static void fence_put_fragments(struct batch *b, const char *chain)
+static void fence_put_fragments(struct lb_nft_batch *b, const char *chain)
 {
 	const uint16_t first = 0;
 
-	fence_rule(b, chain);
-	fence_match_meta(b, NFT_META_NFPROTO, NFPROTO_IPV4);
+	lb_nft_put_rule(b, chain);
+	lb_nft_match_meta(b, NFT_META_NFPROTO, NFPROTO_IPV4);
 	fence_load(b, NFT_PAYLOAD_NETWORK_HEADER, offsetof(struct ip, ip_off), 2, NFT_REG_1);
 	fence_accept_unless(b, &(uint16_t){htons(IP_OFFMASK)}, &first, 2);
 
-	fence_rule(b, chain);
-	fence_match_meta(b, NFT_META_NFPROTO, NFPROTO_IPV6);
-	fence_expression(b, "exthdr");
+	lb_nft_put_rule(b, chain);
+	lb_nft_match_meta(b, NFT_META_NFPROTO, NFPROTO_IPV6);
+	lb_nft_put_expression(b, "exthdr");
 	mnl_attr_put_u8(b->n, NFTA_EXTHDR_TYPE, IPPROTO_FRAGMENT);
-	fence_number(b, NFTA_EXTHDR_OFFSET, offsetof(struct ip6_frag, ip6f_offlg));
-	fence_number(b, NFTA_EXTHDR_LEN, 2);
-	fence_number(b, NFTA_EXTHDR_DREG, NFT_REG_1);
+	lb_nft_put_number(b, NFTA_EXTHDR_OFFSET, offsetof(struct ip6_frag, ip6f_offlg));
+	lb_nft_put_number(b, NFTA_EXTHDR_LEN, 2);
+	lb_nft_put_number(b, NFTA_EXTHDR_DREG, NFT_REG_1);
 	fence_accept_unless(b, &(uint16_t){IP6F_OFF_MASK}, &first, 2);
 }
 
 /* TCP gets a reset, because hosts limit the rate of ICMP errors. */
-static void fence_reject(struct batch *b, bool tcp)
+static void fence_reject(struct lb_nft_batch *b, bool tcp)
 {
-	fence_expression(b, "reject");
-	fence_number(b, NFTA_REJECT_TYPE, tcp ? NFT_REJECT_TCP_RST : NFT_REJECT_ICMPX_UNREACH);
+	lb_nft_put_expression(b, "reject");
+	lb_nft_put_number(b, NFTA_REJECT_TYPE, tcp ? NFT_REJECT_TCP_RST : NFT_REJECT_ICMPX_UNREACH);
 	mnl_attr_put_u8(b->n, NFTA_REJECT_ICMP_CODE, NFT_REJECT_ICMPX_PORT_UNREACH);
 }
 
-static void fence_put_refusals(struct batch *b, const char *chain, enum refused which)
+static void fence_put_refusals(struct lb_nft_batch *b, const char *chain, enum refused which)
 {
 	for (size_t i = 0; i < LB_ARRAY_SIZE(families); i++)
 		for (int tcp = 1; tcp >= 0; tcp--) {
-			fence_rule(b, chain);
+			lb_nft_put_rule(b, chain);
 			if (tcp)
-				fence_match_meta(b, NFT_META_L4PROTO, IPPROTO_TCP);
+				lb_nft_match_meta(b, NFT_META_L4PROTO, IPPROTO_TCP);
 			fence_match_address(b, &families[i]);
 			if (which == FOR_WILDCARD)
 				fence_match_wildcard(b);
@@ -376,43 +274,44 @@ static void fence_put_refusals(struct batch *b, const char *chain, enum refused 
 		}
 }
 
-static void fence_put_filter(struct batch *b, const char *chain, enum refused which)
+static void fence_put_filter(struct lb_nft_batch *b, const char *chain, enum refused which)
 {
 	fence_put_exceptions(b, chain);
 	fence_put_fragments(b, chain);
 	fence_put_refusals(b, chain, which);
 }
 
-static void fence_put_no_dnat(struct batch *b, const char *chain, uint32_t hook)
+static void fence_put_no_dnat(struct lb_nft_batch *b, const char *chain, uint32_t hook)
 {
-	fence_chain(b, chain, "nat", hook);
+	lb_nft_put_chain(b, chain, "nat", hook, PRIORITY);
 	for (size_t i = 0; i < LB_ARRAY_SIZE(families); i++) {
-		fence_rule(b, chain);
+		lb_nft_put_rule(b, chain);
 		fence_match_address(b, &families[i]);
 		fence_load_address(b, &families[i]);
-		fence_expression(b, "nat");
-		fence_number(b, NFTA_NAT_TYPE, NFT_NAT_DNAT);
-		fence_number(b, NFTA_NAT_FAMILY, families[i].number);
-		fence_number(b, NFTA_NAT_REG_ADDR_MIN, NFT_REG_1);
+		lb_nft_put_expression(b, "nat");
+		lb_nft_put_number(b, NFTA_NAT_TYPE, NFT_NAT_DNAT);
+		lb_nft_put_number(b, NFTA_NAT_FAMILY, families[i].number);
+		lb_nft_put_number(b, NFTA_NAT_REG_ADDR_MIN, NFT_REG_1);
 	}
 }
 
-static void fence_put_table(struct batch *b, const struct comment *comment)
+static void fence_put_table(struct lb_nft_batch *b, const struct lb_fence *fence,
+			    const struct comment *comment)
 {
-	fence_message(b, NFT_MSG_NEWTABLE);
+	lb_nft_put_message(b, NFT_MSG_NEWTABLE);
 	for (size_t i = 0; i < LB_ARRAY_SIZE(families); i++)
 		for (int set = 0; set < SETS; set++)
-			fence_put_set(b, &families[i], set);
-	fence_chain(b, "ports", "filter", NF_INET_PRE_ROUTING);
+			fence_put_set(b, fence, &families[i], set);
+	lb_nft_put_chain(b, "ports", "filter", NF_INET_PRE_ROUTING, PRIORITY);
 	fence_put_loopback(b, comment);
 	fence_put_filter(b, "ports", NOT_OPEN);
-	if (b->fence->bars_wildcards)
+	if (fence->bars_wildcards)
 		fence_put_refusals(b, "ports", FOR_WILDCARD);
-	if (b->fence->closed_count) {
-		fence_chain(b, "own_clients", "filter", NF_INET_LOCAL_OUT);
+	if (fence->closed_count) {
+		lb_nft_put_chain(b, "own_clients", "filter", NF_INET_LOCAL_OUT, PRIORITY);
 		fence_put_filter(b, "own_clients", LISTED_CLOSED);
 	}
-	if (b->fence->bars_dnat) {
+	if (fence->bars_dnat) {
 		fence_put_no_dnat(b, "no_dnat", NF_INET_PRE_ROUTING);
 		fence_put_no_dnat(b, "no_dnat_output", NF_INET_LOCAL_OUT);
 	}
@@ -420,25 +319,11 @@ static void fence_put_table(struct batch *b, const struct comment *comment)
 
 /* --- the kernel ------------------------------------------------------------------------------- */
 
-/* The kernel works the batch off within sendto(2), and answers only with errors. */
-static int fence_send(const struct batch *b)
+static int fence_send(struct lb_nft_batch *b, bool commit)
 {
-	LB_AUTO(lb_netlink_close)
-	struct mnl_socket *s = mnl_socket_open2(NETLINK_NETFILTER, SOCK_CLOEXEC | SOCK_NONBLOCK);
-	int len = (char *)mnl_nlmsg_get_payload_tail(b->n) - b->bytes;
-	struct {
-		struct nlmsghdr header;
-		struct nlmsgerr result;
-	} answer;
+	LB_AUTO(lb_netlink_close) struct mnl_socket *s = lb_nft_open();
 
-	if (!s)
-		return -errno;
-	(void)setsockopt(mnl_socket_get_fd(s), SOL_SOCKET, SO_SNDBUFFORCE, &len, sizeof(len));
-	if (mnl_socket_sendto(s, b->bytes, len) < 0)
-		return -errno;
-	if (recv(mnl_socket_get_fd(s), &answer, sizeof(answer), 0) < 0)
-		return errno == EAGAIN ? 0 : -errno;
-	return answer.result.error;
+	return s ? lb_nft_send(s, b, commit) : -errno;
 }
 
 /* The hash does not depend on the order of the lists. */
@@ -469,7 +354,7 @@ int lb_fence_set(const struct lb_fence *f)
 	int err = lb_nftables_dump_in(NFT_MSG_GETRULE, NFPROTO_INET, f->table, "ports",
 				      fence_on_rule, &is);
 	LB_AUTO_FREE char *bytes = NULL;
-	struct batch b = {.fence = f};
+	struct lb_nft_batch b = {f->table};
 
 	if (!err && (!memcmp(&is, &wanted, sizeof(is)) || (f->yields && is.len)))
 		return 0;
@@ -478,14 +363,12 @@ int lb_fence_set(const struct lb_fence *f)
 	if (!bytes)
 		return -ENOMEM;
 	b.bytes = bytes;
-	fence_header(&b, NFNL_MSG_BATCH_BEGIN, 0);
 	/* Only a table that exists can be deleted. */
-	fence_message(&b, NFT_MSG_NEWTABLE);
-	fence_message(&b, NFT_MSG_DELTABLE);
+	lb_nft_put_message(&b, NFT_MSG_NEWTABLE);
+	lb_nft_put_message(&b, NFT_MSG_DELTABLE);
 	if (f->addresses_count)
-		fence_put_table(&b, &wanted);
-	fence_header(&b, NFNL_MSG_BATCH_END, 0);
-	return fence_send(&b);
+		fence_put_table(&b, f, &wanted);
+	return fence_send(&b, true);
 }
 
 struct reader {
@@ -535,17 +418,14 @@ int lb_fence_each_port(const char *table, void (*fn)(void *arg, const struct lb_
 	return 0;
 }
 
-/* The kernel checks a batch that has no end, and then undoes it. */
 bool lb_fence_misses_wildcards(void)
 {
 	LB_NETLINK_REQUEST bytes[1024] = {0};
-	struct batch b = {&(struct lb_fence){"layer4-lb-trial"}, bytes};
+	struct lb_nft_batch b = {"layer4-lb-trial", bytes};
 
-	fence_header(&b, NFNL_MSG_BATCH_BEGIN, 0);
-	fence_message(&b, NFT_MSG_NEWTABLE);
-	fence_chain(&b, "ports", "filter", NF_INET_PRE_ROUTING);
-	fence_rule(&b, "ports");
+	lb_nft_put_message(&b, NFT_MSG_NEWTABLE);
+	lb_nft_put_chain(&b, "ports", "filter", NF_INET_PRE_ROUTING, PRIORITY);
+	lb_nft_put_rule(&b, "ports");
 	fence_match_wildcard(&b);
-	fence_unnest(&b, 0);
-	return fence_send(&b) == -ENOENT;
+	return fence_send(&b, false) == -ENOENT;
 }

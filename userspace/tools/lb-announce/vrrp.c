@@ -51,7 +51,7 @@ static void vrrp_on_assignment(void *printer, const struct lb_assignment *a)
 /* Returns the index of the interface that has <addr>, or 0. */
 static uint32_t vrrp_find_holder(const struct printer *p, const struct lb_addr *addr)
 {
-	for (size_t i = 0; i < p->own_count; i++)
+	for (size_t i = 0; p->own && i < p->own_count; i++)
 		if (lb_addr_equal(&p->own[i].addr, addr))
 			return p->own[i].ifindex;
 	return 0;

@@ -33,6 +33,11 @@ static bool claims_agree(const json_t *holders, const char *namespace, const cha
 	       (*key && lb_kube_is(holders, "key", key));
 }
 
+static const char *claims_common(const json_t *holders, const char *field, const char *value)
+{
+	return !holders || lb_kube_is(holders, field, value) ? value : "";
+}
+
 static bool claims_take_address(struct lb_kube_claims *c, const struct lb_addr *addr,
 				const char *namespace, const char *key)
 {
@@ -41,12 +46,10 @@ static bool claims_take_address(struct lb_kube_claims *c, const struct lb_addr *
 	if (!lb_kube_pool_has(&c->store->options->pool, addr) ||
 	    !claims_agree(holders, namespace, key))
 		return false;
-	if (holders && !lb_kube_is(holders, "namespace", namespace))
-	namespace = "";
-	if (holders && !lb_kube_is(holders, "key", key))
-		key = "";
 	json_object_set_new(c->addresses, LB_KUBE_HOST(addr),
-			    json_pack("{s:s,s:s}", "namespace", namespace, "key", key));
+			    json_pack("{s:s,s:s}", "namespace",
+				      claims_common(holders, "namespace", namespace), "key",
+				      claims_common(holders, "key", key)));
 	return true;
 }
 
