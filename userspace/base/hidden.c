@@ -78,6 +78,13 @@ static int hidden_draw(int family, uint16_t port, struct lb_addr *ret)
 	return 0;
 }
 
+bool lb_hidden_is_address(const struct lb_addr *addr)
+{
+	if (addr->sa.sa_family == AF_INET)
+		return IN_BADCLASS(ntohl(addr->in4.sin_addr.s_addr));
+	return !memcmp(&addr->in6.sin6_addr, (const uint8_t[8]){0x01}, 8);
+}
+
 int lb_hidden_find(int type, int family, uint16_t port, struct lb_addr *ret)
 {
 	LB_AUTO_CLOSE int probe = socket(family, type | SOCK_CLOEXEC, 0);

@@ -17,6 +17,7 @@
  * -errno; -EADDRINUSE: a program has the port on all addresses.
  */
 int lb_hidden_find(int type, int family, uint16_t port, struct lb_addr *ret);
+bool lb_hidden_is_address(const struct lb_addr *addr);
 /* Notes on the socket <fd> that it stands for <addr>. Returns 0 or -errno. */
 int lb_hidden_label(int fd, const struct lb_addr *addr);
 /*

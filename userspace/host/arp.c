@@ -32,6 +32,7 @@ static const struct setting {
 struct task {
 	uint32_t mark;
 	const struct lb_addr *own; /* NULL: restore the settings */
+	bool skips_veths;
 	int err;
 };
 
@@ -121,6 +122,15 @@ static void arp_find_record(const struct nlattr *names, const char *head, char r
 	}
 }
 
+static bool arp_is_skipped(const struct task *t, const struct nlmsghdr *n)
+{
+	const struct nlattr *kind = lb_netlink_inside(
+		lb_netlink_attribute(n, sizeof(struct ifinfomsg), IFLA_LINKINFO), IFLA_INFO_KIND);
+
+	return t->skips_veths && (lb_netlink_attribute(n, sizeof(struct ifinfomsg), IFLA_MASTER) ||
+				  (kind && !strcmp(mnl_attr_get_str(kind), "veth")));
+}
+
 static int arp_on_interface(const struct nlmsghdr *n, void *task)
 {
 	const struct ifinfomsg *m = mnl_nlmsg_get_payload(n);
@@ -133,7 +143,7 @@ static int arp_on_interface(const struct nlmsghdr *n, void *task)
 	char head[RECORD_MAX];
 	int err = 0;
 
-	if (!values || m->ifi_flags & (IFF_LOOPBACK | IFF_NOARP))
+	if (!values || m->ifi_flags & (IFF_LOOPBACK | IFF_NOARP) || arp_is_skipped(t, n))
 		return MNL_CB_OK;
 	for (size_t k = 0; k < LB_ARRAY_SIZE(settings); k++)
 		i.values[k] = ((uint32_t *)mnl_attr_get_payload(values))[settings[k].number - 1];
@@ -165,19 +175,28 @@ static void arp_on_assignment(void *task, const struct lb_assignment *a)
 		t->err = err;
 }
 
+static int arp_visit_all(struct task *t)
+{
+	LB_NETLINK_REQUEST buf[64];
+	struct nlmsghdr *n = arp_request(buf, RTM_GETLINK, NLM_F_DUMP, 0);
+
+	mnl_attr_put_u32(n, IFLA_EXT_MASK, RTEXT_FILTER_SKIP_STATS);
+	return lb_netlink_dump(NETLINK_ROUTE, n, arp_on_interface, NULL, t) ?: t->err;
+}
+
+/* A spare card without an address answers too. */
 int lb_arp_hide_loopback(uint32_t mark, const struct lb_addr *own)
 {
 	struct task t = {mark, own};
+	int err = lb_host_each_assignment(arp_on_assignment, &t);
 
-	return lb_host_each_assignment(arp_on_assignment, &t) ?: t.err;
+	t.skips_veths = true;
+	err = err ?: arp_visit_all(&t);
+	/* Pods come and go during the lists. The next call sees what this one has missed. */
+	return err == -EINTR ? t.err : err;
 }
 
 int lb_arp_restore(uint32_t mark)
 {
-	LB_NETLINK_REQUEST buf[64];
-	struct task t = {mark};
-
-	return lb_netlink_dump(NETLINK_ROUTE, arp_request(buf, RTM_GETLINK, NLM_F_DUMP, 0),
-			       arp_on_interface, NULL, &t)
-		       ?: t.err;
+	return arp_visit_all(&(struct task){mark});
 }

@@ -11,6 +11,11 @@
  *           ip daddr @addresses4 ip daddr . meta l4proto . th dport != @open4 reject
  *           ip daddr @addresses4 socket wildcard 1 reject
  *   }
+ *   chain answers {                                      # only with an owner
+ *           type filter hook output priority dstnat - 10
+ *           ip saddr @addresses4 meta skuid != OWNER oif != lo tcp flags syn,ack / syn,ack drop
+ *           ip saddr @addresses4 meta skuid != OWNER oif != lo meta l4proto udp drop
+ *   }
  *   chain own_clients {                                  # only while a port is listed as closed
  *           type filter hook output priority dstnat - 10
  *           ip frag-off & 0x1fff != 0 accept
@@ -179,7 +184,7 @@ static void fence_match_wildcard(struct lb_nft_batch *b)
 	lb_nft_compare(b, NFT_CMP_EQ, &(uint8_t){1}, 1);
 }
 
-static void fence_accept(struct lb_nft_batch *b)
+static void fence_verdict(struct lb_nft_batch *b, uint32_t code)
 {
 	struct nlattr *data, *verdict;
 
@@ -187,7 +192,7 @@ static void fence_accept(struct lb_nft_batch *b)
 	lb_nft_put_number(b, NFTA_IMMEDIATE_DREG, NFT_REG_VERDICT);
 	data = mnl_attr_nest_start(b->n, NFTA_IMMEDIATE_DATA);
 	verdict = mnl_attr_nest_start(b->n, NFTA_DATA_VERDICT);
-	lb_nft_put_number(b, NFTA_VERDICT_CODE, NF_ACCEPT);
+	lb_nft_put_number(b, NFTA_VERDICT_CODE, code);
 	mnl_attr_nest_end(b->n, verdict);
 	mnl_attr_nest_end(b->n, data);
 }
@@ -198,7 +203,7 @@ static void fence_accept_unless(struct lb_nft_batch *b, const void *mask, const 
 {
 	lb_nft_mask(b, mask, len);
 	lb_nft_compare(b, NFT_CMP_NEQ, value, len);
-	fence_accept(b);
+	fence_verdict(b, NF_ACCEPT);
 }
 
 /* --- chains ----------------------------------------------------------------------------------- */
@@ -208,7 +213,7 @@ static void fence_put_loopback(struct lb_nft_batch *b, const struct comment *com
 	lb_nft_put_rule(b, "ports");
 	lb_nft_load_meta(b, NFT_META_IIF, NFT_REG_1);
 	lb_nft_compare(b, NFT_CMP_EQ, &(uint32_t){LOOPBACK}, 4);
-	fence_accept(b);
+	fence_verdict(b, NF_ACCEPT);
 	lb_nft_unnest(b, 0);
 	mnl_attr_put(b->n, NFTA_RULE_USERDATA, sizeof(*comment), comment);
 }
@@ -224,7 +229,7 @@ static void fence_put_exceptions(struct lb_nft_batch *b, const char *chain)
 	for (int v6 = 0; v6 < 2; v6++) {
 		lb_nft_put_rule(b, chain);
 		lb_nft_match_meta(b, NFT_META_L4PROTO, v6 ? IPPROTO_ICMPV6 : IPPROTO_ICMP);
-		fence_accept(b);
+		fence_verdict(b, NF_ACCEPT);
 	}
 }
 
@@ -281,6 +286,33 @@ static void fence_put_filter(struct lb_nft_batch *b, const char *chain, enum ref
 	fence_put_refusals(b, chain, which);
 }
 
+/*
+ * The rule for wildcards misses a socket that is bound to the address, and a SYN that meets a socket
+ * in TIME_WAIT (nft_socket_eval()). The owner of a socket shows only in what it sends.
+ */
+static void fence_put_answers(struct lb_nft_batch *b, const struct family *f, uint32_t owner,
+			      bool tcp)
+{
+	const uint8_t flags = TH_SYN | TH_ACK;
+
+	lb_nft_put_rule(b, "answers");
+	lb_nft_match_meta(b, NFT_META_L4PROTO, tcp ? IPPROTO_TCP : IPPROTO_UDP);
+	if (tcp) {
+		fence_load(b, NFT_PAYLOAD_TRANSPORT_HEADER, offsetof(struct tcphdr, th_flags), 1,
+			   NFT_REG_1);
+		lb_nft_mask(b, &flags, 1);
+		lb_nft_compare(b, NFT_CMP_EQ, &flags, 1);
+	}
+	lb_nft_match_meta(b, NFT_META_NFPROTO, f->number);
+	fence_load(b, NFT_PAYLOAD_NETWORK_HEADER, f->offset - f->len, f->len, NFT_REG_1);
+	fence_look_up(b, f->sets[ADDRESSES], 0);
+	lb_nft_load_meta(b, NFT_META_OIF, NFT_REG_1);
+	lb_nft_compare(b, NFT_CMP_NEQ, &(uint32_t){LOOPBACK}, 4);
+	lb_nft_load_meta(b, NFT_META_SKUID, NFT_REG_1);
+	lb_nft_compare(b, NFT_CMP_NEQ, &owner, 4);
+	fence_verdict(b, NF_DROP);
+}
+
 static void fence_put_no_dnat(struct lb_nft_batch *b, const char *chain, uint32_t hook)
 {
 	lb_nft_put_chain(b, chain, "nat", hook, PRIORITY);
@@ -307,6 +339,12 @@ static void fence_put_table(struct lb_nft_batch *b, const struct lb_fence *fence
 	fence_put_filter(b, "ports", NOT_OPEN);
 	if (fence->bars_wildcards)
 		fence_put_refusals(b, "ports", FOR_WILDCARD);
+	if (fence->owner)
+		lb_nft_put_chain(b, "answers", "filter", NF_INET_LOCAL_OUT, PRIORITY);
+	for (size_t i = 0; fence->owner && i < LB_ARRAY_SIZE(families); i++) {
+		fence_put_answers(b, &families[i], *fence->owner, true);
+		fence_put_answers(b, &families[i], *fence->owner, false);
+	}
 	if (fence->closed_count) {
 		lb_nft_put_chain(b, "own_clients", "filter", NF_INET_LOCAL_OUT, PRIORITY);
 		fence_put_filter(b, "own_clients", LISTED_CLOSED);
@@ -333,6 +371,8 @@ static struct comment fence_comment(const struct lb_fence *f)
 	unsigned long long sum = lb_hash_name(LB_VERSION) + f->bars_dnat + 2u * f->bars_wildcards;
 	uint8_t key[24];
 
+	if (f->owner)
+		sum += lb_hash_mix(1ull + *f->owner);
 	for (int set = 0; set < SETS; set++)
 		for (size_t i = 0; i < fence_count(f, set); i++) {
 			fence_key(fence_item(f, set, i), key);

@@ -7,6 +7,8 @@
 #ifndef LB_HOST_FENCE_H
 #define LB_HOST_FENCE_H
 
+#include <sys/types.h>
+
 #include "base/addr.h"
 
 struct lb_fence_port {
@@ -25,6 +27,8 @@ struct lb_fence {
 	size_t closed_count;
 	/* An open port is closed while a socket on all addresses would get its clients. */
 	bool bars_wildcards;
+	/* Only sockets of this user may answer other hosts from the addresses. NULL: all may. */
+	const uid_t *owner;
 	bool bars_dnat; /* also keep DNAT rules of other tables off the addresses; uses conntrack */
 	bool yields;    /* leave the table alone if it has rules at all */
 };

@@ -16,4 +16,12 @@
 /* The beginning of a state that needs the operator. Other states pass by themselves. */
 #define LB_ANNOUNCING_FAULT "cannot announce: "
 
+/*
+ * In this file, lb-kube writes a line "ADDRESS NUMBER" for each address. Divided by the ids of a
+ * group, the number gives the multicast group and the id of the address's VRRP instance.
+ */
+#define LB_ANNOUNCING_IDS       "ids"
+#define LB_ANNOUNCING_GROUP_IDS 255u
+#define LB_ANNOUNCING_GROUPS    89u
+
 #endif

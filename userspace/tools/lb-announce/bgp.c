@@ -149,6 +149,7 @@ const struct lb_announce_method lb_announce_bgp = {
 	.command =
 		(const char *const[]){"bird", "-f", "-R", "-c", "bird.conf", "-s", CONTROL, NULL},
 	.litter = (const char *const[]){CONTROL, NULL},
+	.reload_ms = 500,
 	.print = bgp_print,
 	.check = bgp_check,
 };

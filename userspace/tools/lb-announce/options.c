@@ -38,7 +38,7 @@ const char lb_announce_usage[] =
 
 #define options_refuse(...) lb_command_line_refuse("lb-announce", __VA_ARGS__)
 
-static bool options_parse_host(const char *text, struct lb_addr *ret)
+bool lb_announce_parse_host(const char *text, struct lb_addr *ret)
 {
 	return !lb_addr_parse_host(strchr(text, ':') ? AF_INET6 : AF_INET, text, ret);
 }
@@ -47,7 +47,7 @@ static bool options_add_address(struct lb_announce_options *o, char *word)
 {
 	struct lb_addr addr;
 
-	if (!options_parse_host(word, &addr))
+	if (!lb_announce_parse_host(word, &addr))
 		return false;
 	if (o->address.sa.sa_family != AF_INET)
 		o->address = addr;
@@ -60,8 +60,8 @@ static bool options_add_peer(struct lb_announce_options *o, char *word)
 	struct lb_addr addr;
 	uint64_t as;
 
-	if (o->peers_count == LB_ANNOUNCE_PEERS_MAX || !word || !options_parse_host(host, &addr) ||
-	    lb_tool_parse_number(word, 1, UINT32_MAX, &as))
+	if (o->peers_count == LB_ANNOUNCE_PEERS_MAX || !word ||
+	    !lb_announce_parse_host(host, &addr) || lb_tool_parse_number(word, 1, UINT32_MAX, &as))
 		return false;
 	o->peers[o->peers_count++] = (struct lb_announce_peer){addr, as};
 	return true;

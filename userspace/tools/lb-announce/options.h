@@ -23,6 +23,8 @@ struct lb_announce_options {
 
 extern const char lb_announce_usage[];
 
+/* Reads an IP address of either family. False: <text> is none. */
+bool lb_announce_parse_host(const char *text, struct lb_addr *ret);
 /* False: the command line is wrong, and standard error says why. */
 bool lb_announce_options_read(struct lb_announce_options *o, int argc, char **argv);
 

@@ -2,9 +2,9 @@
 /* See speaker.h. A list that could not be read completely must never withdraw an address. */
 #include "tools/lb-announce/speaker.h"
 
+#include <errno.h>
 #include <string.h>
 
-#include "base/array.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
@@ -13,61 +13,26 @@
 
 /* A young child may not handle SIGHUP yet, and may still refuse its file. */
 #define YOUNG_MS   1000u
-#define RELOAD_MS  400u /* least time between two reloads */
 #define RESTART_MS 2000u
 
-static int speaker_compare(const void *one, const void *other)
+static void speaker_sweep_one(void *unused, const struct lb_addr *addr)
 {
-	uint8_t a[16], b[16];
+	const int err = lb_marked_remove_copies(addr);
 
-	lb_addr_to_bytes(one, a);
-	lb_addr_to_bytes(other, b);
-	return memcmp(a, b, sizeof(a));
-}
-
-static void speaker_collect(void *task, const struct lb_addr *addr)
-{
-	struct lb_announce_task *t = task;
-
-	t->err = t->err ?: LB_ARRAY_APPEND(t->addresses, t->count, *addr);
-}
-
-static void speaker_read_addresses(struct lb_announce_task *t)
-{
-	size_t kept = 0;
-
-	t->count = t->err = 0;
-	t->err = lb_marked_each(LB_MARKED_ROUTES, t->options->table, speaker_collect, t) ?: t->err;
-	if (t->count)
-		qsort(t->addresses, t->count, sizeof(*t->addresses), speaker_compare);
-	for (size_t i = 0; i < t->count; i++)
-		if (!kept || !lb_addr_equal(&t->addresses[kept - 1], &t->addresses[i]))
-			t->addresses[kept++] = t->addresses[i];
-	t->count = kept;
-}
-
-static void speaker_sweep_one(void *task, const struct lb_addr *addr)
-{
-	const struct lb_announce_task *t = task;
-	int err = 0;
-
-	if (!t->count || !bsearch(addr, t->addresses, t->count, sizeof(*addr), speaker_compare))
-		err = lb_marked_remove_copies(addr);
 	if (err)
 		lb_err("cannot take %s off its interface: %s", LB_ANNOUNCE_HOST(addr),
 		       strerror(-err));
 }
 
-/* Takes the addresses of the pool off the interfaces, except those of the task. */
-static void speaker_sweep(struct lb_announce_task *t)
+/* Takes the addresses of the pool off all interfaces but lo. */
+static void speaker_sweep(const struct lb_announce_task *t)
 {
-	(void)lb_marked_each(LB_MARKED_ON_LO, t->options->table, speaker_sweep_one, t);
+	(void)lb_marked_each(LB_MARKED_ON_LO, t->options->table, speaker_sweep_one, NULL);
 }
 
 void lb_announce_speaker_withdraw(struct lb_announce_speaker *s)
 {
 	lb_announce_child_stop(&s->child);
-	s->task.count = 0;
 	s->task.inherits = false;
 	speaker_sweep(&s->task);
 }
@@ -97,7 +62,7 @@ static void speaker_apply(struct lb_announce_speaker *s, char **text)
 	struct lb_announce_child *c = &s->child;
 
 	if (c->pid ? !strcmp(*text, s->text) || now_ms < s->started_ms + YOUNG_MS ||
-			     now_ms < c->changed_ms + RELOAD_MS
+			     now_ms < c->changed_ms + c->method->reload_ms
 		   : *c->failure && now_ms < c->changed_ms + RESTART_MS)
 		return;
 	s->task.err = lb_text_file_replace(c->method->file, *text, 0644);
@@ -109,6 +74,7 @@ static void speaker_apply(struct lb_announce_speaker *s, char **text)
 		lb_announce_child_reload(c);
 		return;
 	}
+	/* The new program may use other interfaces. It puts the addresses back at once. */
 	if (s->task.inherits)
 		speaker_sweep(&s->task);
 	s->task.inherits = false;
@@ -125,7 +91,7 @@ void lb_announce_speaker_run(struct lb_announce_speaker *s)
 	if (lb_announce_child_has_failed(c))
 		lb_announce_speaker_withdraw(s);
 	t->trouble[0] = '\0';
-	speaker_read_addresses(t);
+	lb_announce_task_read(t);
 	text = speaker_print(s);
 	if (text)
 		speaker_apply(s, &text);

@@ -13,17 +13,16 @@
 #include "host/assignments.h"
 #include "host/netlink.h"
 #include "host/networks.h"
+#include "tools/common/announcing.h"
 #include "tools/lb-announce/method.h"
 
 /*
- * A *slot* is a multicast group and an id in it. It follows from the address, so all nodes find the
- * same one, and so does no other address of a /18 network. The groups are not those of VRRP, so
- * that an equal id never disturbs the network's routers. Switches flood them (RFC 4541).
+ * The multicast groups are not those of VRRP, so that an equal id never disturbs the network's
+ * routers. Switches flood the IPv4 ones (RFC 4541).
  */
-#define IDS         255u
-#define GROUPS      89u
 #define FIRST_GROUP 160u
-#define SLOTS       (IDS * GROUPS)
+/* A reload restarts the timers of all backups, which then need 1.8 s to notice a missing master. */
+#define RELOAD_MS 2500u
 
 #define LOOPBACK 1
 
@@ -37,7 +36,7 @@ struct printer {
 	struct lb_assignment *own; /* the addresses of this host's interfaces */
 	size_t own_count;
 	int err;
-	bool taken[2][SLOTS]; /* by family */
+	struct lb_netlink_iface interface; /* that of the last address */
 };
 
 static void vrrp_on_assignment(void *printer, const struct lb_assignment *a)
@@ -114,21 +113,6 @@ static bool vrrp_check_interface(const struct printer *p, uint32_t ifindex,
 	return true;
 }
 
-static uint32_t vrrp_take_slot(struct printer *p, const struct lb_addr *addr)
-{
-	bool *taken = p->taken[addr->sa.sa_family == AF_INET6];
-	uint32_t slot = 0;
-	uint8_t bytes[16];
-
-	lb_addr_to_bytes(addr, bytes);
-	for (size_t i = 0; i < sizeof(bytes); i++)
-		slot = (slot << 8 | bytes[i]) % SLOTS;
-	for (uint32_t i = 0; i < SLOTS && taken[slot]; i++)
-		slot = (slot + 1) % SLOTS;
-	taken[slot] = true;
-	return slot;
-}
-
 /* Each node prefers other addresses, so nodes that start together divide the pool. */
 static uint32_t vrrp_priority(const struct printer *p, const struct lb_addr *addr)
 {
@@ -142,10 +126,10 @@ static uint32_t vrrp_priority(const struct printer *p, const struct lb_addr *add
 }
 
 /* With nopreempt, a node that returns does not take an address back. */
-static void vrrp_print_instance(struct printer *p, const struct lb_addr *addr,
-				const char *interface)
+static void vrrp_print_instance(const struct printer *p, const struct lb_addr *addr,
+				uint32_t number)
 {
-	const uint32_t slot = vrrp_take_slot(p, addr), priority = vrrp_priority(p, addr);
+	const uint32_t priority = vrrp_priority(p, addr);
 	const char *host = LB_ANNOUNCE_HOST(addr);
 
 	fprintf(p->to,
@@ -160,9 +144,30 @@ static void vrrp_print_instance(struct printer *p, const struct lb_addr *addr,
 		"        %s\n"
 		"    }\n"
 		"}\n",
-		host, interface, addr->sa.sa_family == AF_INET ? "224.0.0." : "ff02::4747:",
-		FIRST_GROUP + slot / IDS, 1 + slot % IDS, priority,
+		host, p->interface.name, addr->sa.sa_family == AF_INET ? "224.0.0." : "ff02::4747:",
+		FIRST_GROUP + number / LB_ANNOUNCING_GROUP_IDS,
+		1 + number % LB_ANNOUNCING_GROUP_IDS, priority,
 		priority == OWNER ? "" : "    nopreempt\n", host);
+}
+
+/* The instances have the order of lb-kube's file. An address that it lacks is being withdrawn. */
+static void vrrp_print_instances(struct printer *p)
+{
+	LB_AUTO_FCLOSE FILE *ids = fopen(LB_ANNOUNCING_IDS, "re");
+	char line[2 * LB_ADDR_STR_MAX];
+
+	if (!ids)
+		p->task->err = -errno;
+	while (ids && fgets(line, sizeof(line), ids)) {
+		char *number = line;
+		const char *host = strsep(&number, " ");
+		struct lb_addr addr;
+
+		if (number && lb_announce_parse_host(host, &addr) &&
+		    lb_announce_task_has(p->task, &addr) &&
+		    vrrp_check_interface(p, vrrp_choose_interface(p, &addr), &addr, &p->interface))
+			vrrp_print_instance(p, &addr, strtoul(number, NULL, 10));
+	}
 }
 
 /*
@@ -173,7 +178,6 @@ static void vrrp_print_instance(struct printer *p, const struct lb_addr *addr,
 static void vrrp_print(struct lb_announce_task *t, FILE *to)
 {
 	struct printer p = {t, to};
-	struct lb_netlink_iface interface = {0};
 
 	t->err = lb_host_each_assignment(vrrp_on_assignment, &p) ?: p.err;
 	fputs("global_defs {\n"
@@ -186,10 +190,8 @@ static void vrrp_print(struct lb_announce_task *t, FILE *to)
 	      "static_ipaddress {\n"
 	      "}\n",
 	      to);
-	for (size_t i = 0; i < t->count && !t->err; i++)
-		if (vrrp_check_interface(&p, vrrp_choose_interface(&p, &t->addresses[i]),
-					 &t->addresses[i], &interface))
-			vrrp_print_instance(&p, &t->addresses[i], interface.name);
+	if (t->count && !t->err)
+		vrrp_print_instances(&p);
 	free(p.own);
 }
 
@@ -200,5 +202,6 @@ const struct lb_announce_method lb_announce_vrrp = {
 				      "--log-console", "--no-syslog", "--use-file=keepalived.conf",
 				      "--pid=./keepalived.pid", "--vrrp_pid=./vrrp.pid", NULL},
 	.litter = (const char *const[]){"keepalived.pid", "vrrp.pid", NULL},
+	.reload_ms = RELOAD_MS,
 	.print = vrrp_print,
 };

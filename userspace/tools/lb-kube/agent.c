@@ -9,15 +9,15 @@
 
 #include "base/clock.h"
 #include "base/log.h"
+#include "tools/lb-kube/announcer.h"
 #include "tools/lb-kube/capacity.h"
-#include "tools/lb-kube/notices.h"
 #include "tools/lb-kube/rules.h"
 
 /* Changes are collected for as long as the last reload took, within these bounds. */
 #define COLLECT_MIN_MS 50u
 #define COLLECT_MAX_MS 250u
 #define REFUSED_MS     2000u /* pause after a refusal that blames no Service */
-#define PROBE_MS       500u
+#define PROBE_MS       100u  /* while no daemon runs; otherwise five times as long */
 #define REVIEW_MS      2000u
 /* A daemon counts as ready for this much longer, so that a takeover changes no status. */
 #define READY_MS 3000u
@@ -144,6 +144,8 @@ static void agent_apply(struct lb_kube_agent *a)
 	uint64_t now_ms;
 	int err = -EAGAIN;
 
+	if (a->store->claims_outdated)
+		lb_kube_announcer_send_ids(a->store, &a->ids);
 	agent_build(a);
 	for (int i = 0; i < ROUNDS && err == -EAGAIN; i++)
 		err = agent_write(a);
@@ -164,8 +166,10 @@ static bool agent_probe(struct lb_kube_agent *a)
 	LB_AUTO_FREE char *why = NULL;
 	enum lb_kube_reply reply = lb_kube_daemon_ask(a->store->options, "ready", NULL, &why);
 
+	if (a->absent != (reply == LB_KUBE_REPLY_ABSENT))
+		a->review_ms = 0;
 	a->absent = reply == LB_KUBE_REPLY_ABSENT;
-	a->probe_ms = lb_clock_ms() + PROBE_MS;
+	a->probe_ms = lb_clock_ms() + (a->absent ? PROBE_MS : 5 * PROBE_MS);
 	if (reply == LB_KUBE_REPLY_YES)
 		a->ready_until_ms = lb_clock_ms() + READY_MS;
 	return reply == LB_KUBE_REPLY_YES;
@@ -176,8 +180,10 @@ static void agent_review(struct lb_kube_agent *a, bool ready)
 {
 	a->review_ms = lb_clock_ms() + REVIEW_MS;
 	a->scan |= a->has_blocks || a->absent || access(a->store->options->output, F_OK);
+	lb_kube_network_watch_daemon(&a->network, a->absent);
 	lb_kube_network_repair(&a->network, ready);
-	lb_kube_notices_exchange(a->store, a->network.trouble);
+	lb_kube_announcer_send_ids(a->store, &a->ids);
+	lb_kube_announcer_report(a->store, a->network.trouble);
 }
 
 void lb_kube_agent_run(struct lb_kube_agent *a)
@@ -231,5 +237,6 @@ void lb_kube_agent_close(struct lb_kube_agent *a)
 	lb_kube_output_close(&a->output);
 	lb_kube_network_close(&a->network);
 	free(a->in_force);
+	free(a->ids);
 	free(a->trouble);
 }

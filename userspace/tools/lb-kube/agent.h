@@ -18,6 +18,7 @@ struct lb_kube_agent {
 	bool absent;    /* the daemon was, when it was last asked */
 	bool pending;   /* the daemon has not confirmed the output */
 	char *in_force; /* the last output that it has confirmed */
+	char *ids;      /* what lb-announce was last told */
 	bool has_blocks;
 	bool scan; /* the sockets of the host have to be read again */
 	uint64_t ready_until_ms;

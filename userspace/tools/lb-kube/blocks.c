@@ -68,7 +68,7 @@ static bool blocks_is_busy(const json_t *busy, const struct lb_addr *addr)
 }
 
 /* An outgoing connection can have a TCP port too. A socket that does not listen takes no client. */
-static void blocks_try_port(struct lb_kube_service *s, const struct lb_kube_rule *r)
+static void blocks_try_port(struct lb_kube_service *s, const struct lb_kube_rule *r, bool binds)
 {
 	LB_AUTO_CLOSE int fd = socket(r->listen.sa.sa_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
 	const int on = 1;
@@ -76,7 +76,7 @@ static void blocks_try_port(struct lb_kube_service *s, const struct lb_kube_rule
 
 	if (fd < 0 && errno == EAFNOSUPPORT)
 		blocks_add(s, r, "Refused", strerror(errno), REFUSED_MS);
-	if (fd < 0 || r->udp)
+	if (fd < 0 || r->udp || !binds)
 		return;
 	(void)setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof(on));
 	(void)setsockopt(fd, SOL_SOCKET, SO_REUSEPORT, &on, sizeof(on));
@@ -131,8 +131,8 @@ void lb_kube_blocks_scan(struct lb_kube_blocks *b, bool absent)
 				blocks_check_listen_port(at.service, at.rule, busy, o->listen_port);
 			else if (blocks_is_busy(busy, &at.rule->listen))
 				blocks_add_busy(at.service, at.rule);
-			else if (absent && !blocks_is_served(b, at.rule))
-				blocks_try_port(at.service, at.rule);
+			if (absent && !blocks_is_served(b, at.rule))
+				blocks_try_port(at.service, at.rule, !o->listen_port);
 		}
 	}
 	if (o->listen_port && b->served[0] && b->served[1])

@@ -68,7 +68,7 @@ static const char *grants_obstacle(const struct grants *g, const struct lb_kube_
 	if (!lb_kube_pool_has(&g->store->options->pool, addr))
 		return "it is not in the pool";
 	if (!lb_kube_claims_admit(&g->claims, s, addr))
-		return "it is in use elsewhere, without the same sharing key";
+		return "it is in use elsewhere, without the same sharing key and traffic policy";
 	return NULL;
 }
 

@@ -44,6 +44,46 @@ static bool service_has_class(const struct lb_kube_options *o, const json_t *obj
 	return *class ? !strcmp(class, o->class) : o->default_class;
 }
 
+/* An annotation that has our name for it and two of MetalLB. */
+struct spelling {
+	const char *name, *value;
+};
+
+#define SPELLINGS(ours, theirs) \
+	((const char *[]){LB_KUBE_PREFIX ours, METALLB theirs, OLD_METALLB theirs})
+
+/* Returns the first of the three <names> that has a value. Both members are "" if none has. */
+static struct spelling service_find_spelling(const json_t *reduced, const char *names[3])
+{
+	for (int i = 0; i < 3; i++) {
+		const json_t *all = json_object_get(reduced, i ? "metallb" : "annotations");
+		const char *value = json_string_value(
+			json_object_get(all, names[i] + (i ? 0 : strlen(LB_KUBE_PREFIX))));
+
+		if (value && *value)
+			return (struct spelling){names[i], value};
+	}
+	return (struct spelling){"", ""};
+}
+
+/*
+ * With the policy Local, a Service draws its address to its own pods. So as with MetalLB, it agrees
+ * only with Services that select the same pods.
+ */
+static void service_add_sharing_key(json_t *reduced)
+{
+	const char *key = service_find_spelling(reduced, SPELLINGS(LB_KUBE_SHARING_KEY,
+								   LB_KUBE_METALLB_SHARING_KEY))
+				  .value;
+	const bool local = lb_kube_is(reduced, "spec.externalTrafficPolicy", "Local");
+	json_auto_t *both = json_pack("[s,b,O?]", key, local,
+				      local ? lb_kube_at(reduced, "spec.selector") : NULL);
+	LB_AUTO_FREE char *text = lb_kube_must(json_dumps(both, JSON_COMPACT | JSON_SORT_KEYS));
+
+	if (*key)
+		json_object_set_new(reduced, "key", json_string(text));
+}
+
 json_t *lb_kube_service_reduce(const struct lb_kube_options *o, const json_t *object)
 {
 	json_t *ingress = lb_kube_at(object, "status.loadBalancer.ingress"), *kept, *value;
@@ -69,36 +109,8 @@ json_t *lb_kube_service_reduce(const struct lb_kube_options *o, const json_t *ob
 		else if (service_begins(key, METALLB) || service_begins(key, OLD_METALLB))
 			json_object_set(lb_kube_child(kept, "metallb"), key, value);
 	}
+	service_add_sharing_key(kept);
 	return kept;
-}
-
-/* An annotation that has our name for it and two of MetalLB. */
-struct spelling {
-	const char *name, *value;
-};
-
-#define SPELLINGS(ours, theirs) \
-	((const char *[]){LB_KUBE_PREFIX ours, METALLB theirs, OLD_METALLB theirs})
-
-/* Returns the first of the three <names> that has a value. Both members are "" if none has. */
-static struct spelling service_find_spelling(const json_t *reduced, const char *names[3])
-{
-	for (int i = 0; i < 3; i++) {
-		const json_t *all = json_object_get(reduced, i ? "metallb" : "annotations");
-		const char *value = json_string_value(
-			json_object_get(all, names[i] + (i ? 0 : strlen(LB_KUBE_PREFIX))));
-
-		if (value && *value)
-			return (struct spelling){names[i], value};
-	}
-	return (struct spelling){"", ""};
-}
-
-const char *lb_kube_service_sharing_key(const json_t *reduced)
-{
-	return service_find_spelling(reduced,
-				     SPELLINGS(LB_KUBE_SHARING_KEY, LB_KUBE_METALLB_SHARING_KEY))
-		.value;
 }
 
 /* We list ports and the ipMode Proxy. The ports can be missing at an address of the pool. */
@@ -259,7 +271,7 @@ void lb_kube_service_read(struct lb_kube_service *s, const struct lb_kube_option
 	lb_kube_replace(&s->object, json_incref(object));
 	s->namespace = lb_kube_text(object, "namespace");
 	s->name = lb_kube_text(object, "name");
-	s->sharing_key = lb_kube_service_sharing_key(object);
+	s->sharing_key = lb_kube_text(object, "key");
 	s->local = lb_kube_is(object, "spec.externalTrafficPolicy", "Local");
 	s->outdated = true;
 	service_read_addresses(s, o);

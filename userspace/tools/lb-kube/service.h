@@ -92,7 +92,6 @@ struct lb_kube_service {
  */
 json_t *lb_kube_service_reduce(const struct lb_kube_options *o, const json_t *object);
 
-const char *lb_kube_service_sharing_key(const json_t *reduced);
 /* Whether another load balancer has written this <entry> of a status. */
 bool lb_kube_ingress_is_foreign(const struct lb_kube_options *o, const json_t *entry);
 

@@ -102,7 +102,7 @@ void lb_kube_store_set_service(void *arg, const char *key, const json_t *was, js
 
 	if (s && !(ours && lb_kube_is(is, "uid", lb_kube_text(was, "uid"))))
 		store_remove(store, LB_TAKE_PTR(s));
-	if (s && strcmp(lb_kube_service_sharing_key(is), lb_kube_service_sharing_key(was)))
+	if (s && !lb_kube_is(is, "key", lb_kube_text(was, "key")))
 		s->rekeyed = ++store->rekeyings;
 	if (s)
 		lb_kube_service_read(s, store->options, is);

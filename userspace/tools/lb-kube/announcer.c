@@ -1,11 +1,28 @@
 /* SPDX-License-Identifier: MIT */
-/* See notices.h. */
-#include "tools/lb-kube/notices.h"
+/* See announcer.h. */
+#include "tools/lb-kube/announcer.h"
+
+#include <sys/stat.h>
 
 #include "tools/common/announcing.h"
 #include "tools/common/text_file.h"
+#include "tools/lb-kube/vrrp_ids.h"
 
-static void notices_exchange_files(const char *folder, const char *own, char *ret)
+/* lb-announce starts later, so its folder may be missing. */
+void lb_kube_announcer_send_ids(const struct lb_kube_store *store, char **written)
+{
+	const char *folder = store->options->announcer;
+	LB_AUTO_FREE char *path = lb_kube_format("%s/" LB_ANNOUNCING_IDS, folder);
+	LB_AUTO_FREE char *text = *folder ? lb_kube_vrrp_ids_print(store) : NULL;
+
+	if (!text || (*written && !strcmp(*written, text) && !access(path, F_OK)))
+		return;
+	(void)mkdir(folder, 0755);
+	free(*written);
+	*written = lb_text_file_replace(path, text, 0644) ? NULL : LB_TAKE_PTR(text);
+}
+
+static void announcer_exchange(const char *folder, const char *own, char *ret)
 {
 	LB_AUTO_FREE char *network = lb_kube_format("%s/" LB_ANNOUNCING_NETWORK, folder);
 	LB_AUTO_FREE char *state = lb_kube_format("%s/" LB_ANNOUNCING_STATE, folder);
@@ -16,7 +33,7 @@ static void notices_exchange_files(const char *folder, const char *own, char *re
 	(void)lb_text_file_read(state, ret, LB_ANNOUNCING_LINE_MAX);
 }
 
-void lb_kube_notices_exchange(const struct lb_kube_store *store, const char *trouble)
+void lb_kube_announcer_report(const struct lb_kube_store *store, const char *trouble)
 {
 	LB_AUTO_FREE char *own =
 		lb_kube_format("%s%s", *trouble ? LB_ANNOUNCING_FAULT : "", trouble);
@@ -25,7 +42,7 @@ void lb_kube_notices_exchange(const struct lb_kube_store *store, const char *tro
 	const char *fault = *own ? own : state;
 
 	if (*o->announcer)
-		notices_exchange_files(o->announcer, own, state);
+		announcer_exchange(o->announcer, own, state);
 	for (size_t i = 0; i < store->count; i++) {
 		struct lb_kube_service *s = store->services[i];
 
