@@ -9,9 +9,9 @@ import yaml
 
 import node
 from host import Host
-from lan import NODES, Lan
+from lan import NODES, ROUTER, Lan
 from lbtest.process import ROOT, wait_until
-from visitors import answers
+from visitors import answers, connected
 
 PAGES = [ROOT / "docs/guide/kubernetes.md", ROOT / "docs/kubernetes.md"]
 POOL = "192.0.2.10-192.0.2.49,2001:db8::10-2001:db8::49"
@@ -34,6 +34,18 @@ def web_pod(linger):
         "env": [{"name": "POD", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}],
         "readinessProbe": {"tcpSocket": {"port": 8000}, "periodSeconds": 1},
         "lifecycle": {"preStop": {"sleep": {"seconds": linger}}}}]}
+
+
+# CoreDNS answers the question for hostname.bind, of type TXT and class CH, with its pod's name.
+QUESTION = b"id\0\0\0\1\0\0\0\0\0\0\x08hostname\x04bind\0\0\x10\0\3"
+DNS_POD = {
+    "terminationGracePeriodSeconds": 4,
+    "volumes": [{"name": "program", "hostPath": {"path": "/opt/coredns"}},
+                {"name": "config", "configMap": {"name": "dns"}}],
+    "containers": [web_pod(3)["containers"][0] | {
+        "command": ["/opt/bin/coredns", "-conf", "/config/Corefile"],
+        "volumeMounts": [{"name": "program", "mountPath": "/opt"},
+                         {"name": "config", "mountPath": "/config"}]}]}
 
 
 class Cluster:
@@ -121,6 +133,32 @@ class Cluster:
             wait_until(lambda t=target: answers(self.net, t) == expected, 60,
                        lambda t=target: f"{t} gives {expected}, not {answers(self.net, t)}",
                        every=0.1)
+
+    def wait_seen_as(self, targets, addresses):
+        """While a Service has no endpoints yet, any node may take its address for some seconds."""
+        def seen():
+            with connected(self.net, targets) as held:
+                return {visitor.seen_as for visitor in held}
+        wait_until(lambda: seen() == addresses, 15, lambda: f"pods see {seen()}", every=0.25)
+
+
+def pod_addresses(cluster, pod):
+    return [entry["ip"] for entry in cluster.get(f"pod/{pod}")["status"]["podIPs"]]
+
+
+def attracting(cluster, target):
+    """The numbers of the nodes to which the router sends the clients of <target>."""
+    family = 6 if ":" in target[0] else 4
+    route = cluster.net.ip(ROUTER, f"-{family} route show {target[0]}").stdout
+    return {number for number, host in enumerate(cluster.hosts, 1)
+            if f"via {node.addresses(number)[family]} " in route
+            or host.sh(f"ip address show dev eth0 to {target[0]}")}
+
+
+def wait_attracting(cluster, targets, *choices):
+    wait_until(lambda: all(attracting(cluster, target) in choices for target in targets), 60,
+               lambda: f"{choices} attract, not {[attracting(cluster, t) for t in targets]}",
+               every=0.25)
 
 
 def leftovers(host):

@@ -21,12 +21,10 @@ import socket
 import pytest
 
 import node
-from cluster import leftovers, running, web_pod
+from cluster import DNS_POD, QUESTION, leftovers, pod_addresses, running, wait_attracting, web_pod
 from lan import CLIENT_ADDR, NODES
 from lbtest.net import CLIENT
 from lbtest.process import BUILD, PATIENCE, wait_until
-from test_services import DNS_POD, QUESTION, pod_addresses
-from test_two_nodes import wait_attracting
 from visitors import REFUSED, Load, connected, peer_in
 
 pytestmark = pytest.mark.xdist_group("conformance")

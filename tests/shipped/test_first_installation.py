@@ -15,7 +15,7 @@ import node
 from cluster import KUBECTL, guide_block, running, snapshot, web_pod
 from lan import CLIENT_ADDR, NODES
 from lbtest.process import ROOT, wait_until
-from visitors import connected
+from visitors import Load
 
 pytestmark = pytest.mark.xdist_group("first installation")
 
@@ -64,8 +64,7 @@ def test_the_service_of_the_guide_has_the_port_of_sshd(cluster):
     assert targets == [(yaml.safe_load(guide_block("app: git"))["metadata"]["annotations"][
         "layer4-lb/addresses"], 22)]
     cluster.wait_answers(targets, {"git"})
-    with connected(cluster.net, targets) as held:
-        assert {visitor.seen_as for visitor in held} == {CLIENT_ADDR[4]}
+    cluster.wait_seen_as(targets, {CLIENT_ADDR[4]})
     cluster.net.connect(node.ADDRESS, 22).close()
     assert "default.git.tcp22" in cluster.sh(guide_block("lbctl backends"))
 
@@ -135,7 +134,7 @@ def test_after_the_removal_the_hosts_are_as_before(cluster):
     assert [snapshot(host) for host in cluster.hosts] == cluster.before
 
 
-def test_a_move_from_metallb_refuses_no_client(cluster, under_load):
+def test_a_move_from_metallb_refuses_no_client(cluster):
     """As with MetalLB, kube-proxy serves the address of the status, and node 2 answers for it."""
     cluster.sh("kubectl delete services --field-selector spec.type=LoadBalancer")
     cluster.sh("kubectl create namespace metallb-system")
@@ -147,9 +146,11 @@ def test_a_move_from_metallb_refuses_no_client(cluster, under_load):
     speaker.sh("ip route add 192.0.2.17 dev lo; sysctl net.ipv4.neigh.eth0.proxy_delay=0\n"
                "ip neighbour add proxy 192.0.2.17 dev eth0")
     cluster.wait_answers(targets, cluster.pods)
-    with under_load("move from MetalLB", cluster.net, targets) as load:
+    with Load(cluster.net, targets) as load:
         cluster.sh("cd /mnt\n" + guide_block("metallb-system"))
         speaker.sh("ip neighbour del proxy 192.0.2.17 dev eth0; ip route del 192.0.2.17 dev lo")
         cluster.wait("kubectl get service web -o yaml | grep 'ipMode: Proxy'")
         load.wait_for(200)
+    # The clients come one after the other, so kube-proxy can have one when the address moves.
+    assert [type(error) for *_, error in load.failed] in ([], [ConnectionResetError])
     assert cluster.targets("web") == targets

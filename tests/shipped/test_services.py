@@ -11,7 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import node
-from cluster import DAEMONSET, KUBECTL, guide_block, leftovers, running, web_pod
+from cluster import (DAEMONSET, DNS_POD, KUBECTL, QUESTION, guide_block, leftovers, pod_addresses,
+                     running, web_pod)
 from lan import CLIENT_ADDR
 from lbtest.net import CLIENT, LB
 from lbtest.process import PATIENCE, wait_until
@@ -21,16 +22,6 @@ pytestmark = pytest.mark.xdist_group("services")
 
 WEB = {"one", "two"}  # the pods of the app `web`, which never change
 OWN = node.addresses(1)
-# CoreDNS answers the question for hostname.bind, of type TXT and class CH, with its pod's name.
-QUESTION = b"id\0\0\0\1\0\0\0\0\0\0\x08hostname\x04bind\0\0\x10\0\3"
-DNS_POD = {
-    "terminationGracePeriodSeconds": 4,
-    "volumes": [{"name": "program", "hostPath": {"path": "/opt/coredns"}},
-                {"name": "config", "configMap": {"name": "dns"}}],
-    "containers": [web_pod(3)["containers"][0] | {
-        "command": ["/opt/bin/coredns", "-conf", "/config/Corefile"],
-        "volumeMounts": [{"name": "program", "mountPath": "/opt"},
-                         {"name": "config", "mountPath": "/config"}]}]}
 # Only lb-kube uses the cluster address of the API server.
 NO_API = """chain c { type filter hook input priority 0
     meta l4proto tcp ct original ip daddr 10.81.3.1 tcp flags & rst == 0 reject with tcp reset; }"""
@@ -54,10 +45,6 @@ def pool(cluster):
     targets = cluster.expose("pooled", "web")
     cluster.wait_answers(targets, WEB)
     return targets
-
-
-def pod_addresses(cluster, pod):
-    return [entry["ip"] for entry in cluster.get(f"pod/{pod}")["status"]["podIPs"]]
 
 
 def ask_from(cluster, pod, target):

@@ -9,7 +9,8 @@ import contextlib
 import pytest
 
 import node
-from cluster import DAEMONSET, KUBECTL, guide_block, leftovers, running, web_pod
+from cluster import (DAEMONSET, KUBECTL, attracting, guide_block, leftovers, running,
+                     wait_attracting, web_pod)
 from lan import CLIENT_ADDR, ROUTER
 from lbtest.process import wait_until
 from visitors import answers, connected
@@ -72,21 +73,6 @@ def fixed(cluster, announcer):
     return targets
 
 
-def attracting(cluster, target):
-    """The numbers of the nodes to which the router sends the clients of <target>."""
-    family = 6 if ":" in target[0] else 4
-    route = cluster.net.ip(ROUTER, f"-{family} route show {target[0]}").stdout
-    return {number for number, host in enumerate(cluster.hosts, 1)
-            if f"via {node.addresses(number)[family]} " in route
-            or host.sh(f"ip address show dev eth0 to {target[0]}")}
-
-
-def wait_attracting(cluster, targets, *choices):
-    wait_until(lambda: all(attracting(cluster, target) in choices for target in targets), 60,
-               lambda: f"{choices} attract, not {[attracting(cluster, t) for t in targets]}",
-               every=0.25)
-
-
 def wait_announced(cluster, announcer, targets):
     wait_attracting(cluster, targets, *([{1, 2}] if announcer in ROUTED else [{1}, {2}]))
 
@@ -113,8 +99,7 @@ def test_only_a_node_with_a_pod_attracts_a_local_service(cluster):
         targets = cluster.expose(app, app, externalTrafficPolicy="Local")
         wait_attracting(cluster, targets, {number})
         cluster.wait_answers(targets, cluster.names(f"pods -l app={app}"))
-        with connected(cluster.net, targets) as held:
-            assert {visitor.seen_as for visitor in held} == set(CLIENT_ADDR.values())
+        cluster.wait_seen_as(targets, set(CLIENT_ADDR.values()))
 
 
 def test_a_local_service_follows_its_pod_to_the_other_node(cluster, announcer, under_load):

@@ -77,38 +77,44 @@ static int arp_change_record(const struct interface *i, uint16_t type)
 	return lb_netlink_ask(NETLINK_ROUTE, n, NULL, NULL);
 }
 
-static int arp_hide(struct interface *i, const char *head)
+/* Gives setting number <k> its recorded value, if it still has ours. */
+static int arp_undo(const struct interface *i, size_t k)
 {
-	int err = 0;
+	const char *at = strchr(i->record, '=');
 
-	for (size_t k = 0; k < LB_ARRAY_SIZE(settings) && !err; k++) {
-		const struct setting *s = &settings[k];
-
-		if (i->values[k] >= s->least || lb_sysctl_number(s->of_all, 0) >= (int)s->least)
-			continue;
-		if (!*i->record) {
-			(void)snprintf(i->record, sizeof(i->record),
-				       "%.40s.arp_ignore=%u.arp_announce=%u", head, i->values[0],
-				       i->values[1]);
-			err = arp_change_record(i, RTM_NEWLINKPROP);
-		}
-		err = err ?: arp_set(i->ifindex, s, s->wanted);
-	}
-	return err;
+	for (size_t skipped = 0; at && skipped < k; skipped++)
+		at = strchr(at + 1, '=');
+	if (!at || i->values[k] != settings[k].wanted)
+		return 0;
+	return arp_set(i->ifindex, &settings[k], (uint32_t)strtoul(at + 1, NULL, 10));
 }
 
-static int arp_restore(const struct interface *i)
+static int arp_hide_one(struct interface *i, size_t k, const char *head)
 {
-	const char *at = i->record;
+	const struct setting *s = &settings[k];
 	int err = 0;
 
-	for (size_t k = 0; k < LB_ARRAY_SIZE(settings) && !err && (at = strchr(at, '=')); k++) {
-		const uint32_t was = (uint32_t)strtoul(++at, NULL, 10);
-
-		if (i->values[k] == settings[k].wanted)
-			err = arp_set(i->ifindex, &settings[k], was);
+	/* Our value would weaken a later one for all interfaces, such as kube-proxy's strictARP. */
+	if (lb_sysctl_number(s->of_all, 0) >= (int)s->least)
+		return s->wanted > s->least ? arp_undo(i, k) : 0;
+	if (i->values[k] >= s->least)
+		return 0;
+	if (!*i->record) {
+		(void)snprintf(i->record, sizeof(i->record), "%.40s.arp_ignore=%u.arp_announce=%u",
+			       head, i->values[0], i->values[1]);
+		err = arp_change_record(i, RTM_NEWLINKPROP);
 	}
-	return err ?: arp_change_record(i, RTM_DELLINKPROP);
+	return err ?: arp_set(i->ifindex, s, s->wanted);
+}
+
+/* Without <head>, restores the interface. */
+static int arp_change(struct interface *i, const char *head)
+{
+	int err = 0;
+
+	for (size_t k = 0; k < LB_ARRAY_SIZE(settings) && !err; k++)
+		err = head ? arp_hide_one(i, k, head) : arp_undo(i, k);
+	return err || head || !*i->record ? err : arp_change_record(i, RTM_DELLINKPROP);
 }
 
 static void arp_find_record(const struct nlattr *names, const char *head, char ret[RECORD_MAX])
@@ -141,7 +147,7 @@ static int arp_on_interface(const struct nlmsghdr *n, void *task)
 	struct interface i = {m->ifi_index};
 	struct task *t = task;
 	char head[RECORD_MAX];
-	int err = 0;
+	int err;
 
 	if (!values || m->ifi_flags & (IFF_LOOPBACK | IFF_NOARP) || arp_is_skipped(t, n))
 		return MNL_CB_OK;
@@ -150,10 +156,7 @@ static int arp_on_interface(const struct nlmsghdr *n, void *task)
 	(void)snprintf(head, sizeof(head), RECORD_HEAD, t->mark, i.ifindex);
 	if (names)
 		arp_find_record(names, head, i.record);
-	if (t->own)
-		err = arp_hide(&i, head);
-	else if (*i.record)
-		err = arp_restore(&i);
+	err = arp_change(&i, t->own ? head : NULL);
 	if (!t->err && err != -ENODEV)
 		t->err = err;
 	return MNL_CB_OK;

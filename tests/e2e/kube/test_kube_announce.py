@@ -94,7 +94,7 @@ def test_the_next_pod_takes_over_without_moving_an_address(kube):
     wait_equal(lambda: held(old.node), addresses)
     other = announcing(kube, 2)
     wait_equal(other.state, "")
-    new = kube.keep(Announcer(old.node)).start()
+    new = kube.keep(old.successor()).start()
     wait_equal(new.state, "")
     assert not old.state() and len(old.pids()) == 1
     old.stop()
@@ -106,6 +106,45 @@ def test_the_next_pod_takes_over_without_moving_an_address(kube):
     assert not any(f"({address}) Entering MASTER" in other.process.stderr for address in addresses)
     new.stop()
     wait_equal(lambda: (held(old.node), held(other.node)), (set(), {*addresses, later}))
+
+
+def test_services_that_come_all_the_time_neither_stop_nor_repeat_an_election(kube):
+    """The first two addresses prefer the same id."""
+    announcer = announcing(kube, 1, pool="10.81.8.10,10.81.9.1-10.81.9.200")
+    first = {kube.service(f"twin{number}", loadBalancerIP=address).address()
+             for number, address in enumerate(("10.81.8.10", "10.81.9.9"))}
+    for number in range(150):
+        kube.service(f"web{number}").address()
+        if held(announcer.node) > first and announcer.process.stderr.count("Reload complete") > 2:
+            break
+        time.sleep(0.3)
+    else:
+        pytest.fail("no address is announced while Services come")
+    assert [announcer.process.stderr.count(f"({address}) Entering MASTER")
+            for address in first] == [1, 1]
+
+
+def test_a_new_interface_takes_the_address_off_the_old_one(kube):
+    old = announcing(kube, 1)
+    address = kube.service("web").address()
+    wait_equal(lambda: held(old.node), {address})
+    new = kube.keep(old.successor()).start("--interface", "lb1")
+    wait_equal(lambda: (new.state(), held(old.node)), ("", set()))
+    assert address in old.node.net.ip(LB, "addr show dev lb1").stdout
+
+
+def test_an_interface_needs_no_address_and_may_be_created_anew(kube):
+    def has_it():
+        return f" {address}/32 " in node.net.ip(LB, "addr show dev vlan").stdout
+    create = "link add vlan link lb0 up type macvlan"
+    kube.net.ip(LB, create)
+    kube.stack.callback(kube.net.ip, LB, "link del vlan")
+    announcer = announcing(kube, 1, "--interface", "vlan")
+    node, address = announcer.node, kube.service("web").address()
+    wait(has_it, "the interface has the address")
+    node.net.ip(LB, "link del vlan", create)
+    wait(has_it, "the new interface has the address")
+    wait_equal(announcer.state, "")
 
 
 def test_a_killed_keepalived_or_container_leaves_no_address_behind(kube):
@@ -127,11 +166,16 @@ def test_the_settings_of_arp_outlive_lb_kube_and_are_undone_at_the_end(kube, bef
     node, options = kube.node(), ("--pool", NEAR_POOL, "--announcer", kube.folder)
     kube.stack.callback(node.set_arp, 0, 0)
     node.set_arp(*before)
+    node.net.ip(LB, "link add spare link lb0 up type macvlan")  # without an address
+    kube.stack.callback(node.net.ip, LB, "link del spare")
     node.start(*options)
     address = kube.service("web").address()
     wait_equal(node.attracted, {address})
     assert not asks_ethernet(kube, address)
     assert arp_settings(node) == ["3" if before[0] == "0" else before[0], "2"]
+    kube.stack.callback(node.set_arp, 0, 0, "all")
+    node.set_arp(1, 2, "all")  # kube-proxy's strictARP
+    wait_equal(lambda: arp_settings(node)[0], before[0])
     node.process.kill()
     node.net.ip(LB, f"addr add {address} dev lb0")  # as a killed keepalived leaves it
     node.start(*options)
@@ -162,7 +206,7 @@ def test_bird_tells_the_router_and_keeps_the_routes_for_the_next_pod(kube):
     wait_equal(lambda: gateways(kube, local), {old.node.addr[4]})
     monitor = kube.net.start(CLIENT, "monitor", ["ip", "monitor", "route"], kube.folder)
     kube.stack.callback(monitor.kill)
-    new = kube.keep(Announcer(old.node)).start(*PEERS)
+    new = kube.keep(old.successor()).start(*PEERS)
     wait_equal(new.state, "")
     old.stop()
     later = kube.service("later", externalTrafficPolicy="Local").address()

@@ -104,6 +104,8 @@ def test_namespaces_share_an_address_only_while_all_agree(kube):
     follower = classless(kube, "follower", [82], "c", annotations={"sharing-key": "key"})
     assert follower.address() == address
     assert classless(kube, "rival", annotations={SHARED: "key"}).address() != address
+    assert classless(kube, "local", [84], annotations={SHARED: "key"},
+                     externalTrafficPolicy="Local").address() != address
     stranger = classless(kube, "stranger", [83], loadBalancerIP=address)
     stranger.wait_event("NoAddress", "sharing key")
     guest.annotate({SHARED: "another"})

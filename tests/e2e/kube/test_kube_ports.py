@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 """Ports that another Service or program has. None of them holds up other ports."""
 import json
+import signal
 import socket
 import time
 
@@ -8,8 +9,9 @@ import pytest
 
 from lbtest.kube import BOTH, ports_of, wait, wait_equal
 from lbtest.kube_net import NODE_ADDR, PODS, POOL
+from lbtest.kube_node import Node
 from lbtest.kube_pods import ask
-from lbtest.net import LB
+from lbtest.net import CLIENT, LB
 
 ADDR = NODE_ADDR[1][4]
 STRANGER = 64001
@@ -181,3 +183,65 @@ def test_a_service_without_pods_refuses_new_clients_and_keeps_open_connections(k
     for target in targets:
         kube.wait_served("b", *target)
     assert {ask(flow).pod for flow in flows} == {"a"}
+
+
+def test_a_program_of_the_node_cannot_answer_at_the_pool_after_a_crash(kube):
+    """A SYN meets a socket in TIME_WAIT, and a name server has bound the address itself."""
+    node = kube.node().start("--pool", POOL)
+    sshd = kube.keep(node.listen("0.0.0.0", 22, uid=STRANGER))
+    address = kube.service("web", [22, "UDP/53"]).address()
+    kube.wait_served("a", address, 53, "UDP")
+    named = kube.keep(node.listen(address, 53, "UDP", STRANGER))
+    with kube.connect(address, 22) as first:
+        assert ask(first).pod == kube.served(address, 53, "UDP") == "a"
+        node.process.signal(signal.SIGSTOP)
+        node.daemon.crash()
+        assert not first.recv(9)
+        again = kube.keep(kube.net.call(CLIENT, socket.socket))
+        again.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        own = first.getsockname()
+    wait(lambda: "TIME-WAIT" in node.run("ss", "-tan", "sport = :22").stdout, "both have closed")
+    again.bind(own)
+    again.settimeout(1)
+    with pytest.raises(TimeoutError):
+        again.connect((address, 22))
+    sshd.setblocking(False)
+    with pytest.raises(BlockingIOError):
+        sshd.accept()
+    with pytest.raises(PermissionError):
+        named.sendto(b"answer", own)
+    node.process.signal(signal.SIGCONT)
+    wait(lambda: kube.served(address, 53, "UDP", clients=1, seconds=0.2) == "-", "all is closed")
+    node.daemon.start()
+    kube.wait_served("a", address, 53, "UDP")
+
+
+@pytest.mark.parametrize("old_port", [0, 4745])
+def test_a_pod_that_ends_leaves_the_addresses_to_one_with_another_listen_port(kube, old_port):
+    """With the port 0, the old pod looks for the same sockets as one of 56a4a95e."""
+    old = kube.node().start("--pool", POOL, "--listen-port", old_port)
+    address = kube.service("web").address()
+    kube.wait_served("a", address)
+    old.daemon.stop()
+    new = kube.keep(Node(kube.api, kube.folder / "next", 1)).start("--pool", POOL)
+    kube.wait_served("a", address)
+    new.process.signal(signal.SIGSTOP)  # it would repair the damage
+    old.stop()
+    assert old.attracted() == {address} and kube.served(address) == "a"
+
+
+def test_the_fence_leaves_clients_of_a_pool_on_nat(kube):
+    node = kube.node(defaults={}).start("--pool", POOL)
+    kube.service("empty", BOTH, pods="")
+    address = kube.service("web", [22]).address()
+    kube.settle()
+
+    def on_nat():
+        with kube.connect(address, 22) as sock:
+            ask(sock)
+            return [flow["carrier"] for flow in node.daemon.live_flows()
+                    if flow["client"].endswith(f":{sock.getsockname()[1]}")] == ["nat"]
+    wait(on_nat, "a flow takes nat")
+    rules = node.run("nft", "list table inet lb-kube-4747").stdout
+    assert "chain answers" in rules and "chain own_clients" in rules
+    assert not node.daemon.count_log("lease")

@@ -37,6 +37,12 @@ class Announcer:
         self.node.others.append(self.process)
         return self
 
+    def successor(self):
+        """The Announcer of the node's next pod. It shares this one's lb-kube and daemon."""
+        new = Announcer(self.node)
+        (new.folder / "ids").symlink_to(self.folder / "ids")
+        return new
+
     def pids(self):
         """That of lb-announce, and then those of its descendants."""
         found = [self.process.pid]

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
 """A node with the daemon and lb-kube, and what lb-kube has set up there."""
+import ctypes
 import json
 import os
 import signal
@@ -107,10 +108,11 @@ class Node:
 
     def listen(self, address, port, protocol="TCP", uid=0):
         """Returns the socket of another program, which belongs to <uid>."""
-        sock = self.net.call(LB, socket.socket,
-                             socket.AF_INET6 if ":" in address else socket.AF_INET,
-                             socket.SOCK_STREAM if protocol == "TCP" else socket.SOCK_DGRAM)
-        os.fchown(sock.fileno(), uid, uid)
+        def create():
+            ctypes.CDLL(None).setfsuid(uid)  # only for this thread
+            return socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET,
+                                 socket.SOCK_STREAM if protocol == "TCP" else socket.SOCK_DGRAM)
+        sock = self.net.call(LB, create)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, protocol == "TCP")
         sock.bind((address, port))
         if protocol == "TCP":

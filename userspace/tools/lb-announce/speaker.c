@@ -96,7 +96,7 @@ void lb_announce_speaker_run(struct lb_announce_speaker *s)
 	if (text)
 		speaker_apply(s, &text);
 	if (t->err)
-		lb_announce_complain(t, "cannot write %s: %s", c->method->file, strerror(-t->err));
+		lb_announce_complain(t, "cannot make %s: %s", c->method->file, strerror(-t->err));
 	if (!c->pid || lb_clock_ms() < s->started_ms + YOUNG_MS) {
 		lb_announce_complain(t, "%s", *c->failure ? c->failure : "it is starting");
 		return;

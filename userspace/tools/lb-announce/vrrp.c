@@ -36,7 +36,8 @@ struct printer {
 	struct lb_assignment *own; /* the addresses of this host's interfaces */
 	size_t own_count;
 	int err;
-	struct lb_netlink_iface interface; /* that of the last address */
+	/* For the last address: the interface that gets it, and the one for VRRP's messages. */
+	struct lb_netlink_iface device, voice;
 };
 
 static void vrrp_on_assignment(void *printer, const struct lb_assignment *a)
@@ -74,7 +75,8 @@ static uint32_t vrrp_choose_interface(const struct printer *p, const struct lb_a
 static bool vrrp_has_sender(const struct printer *p, uint32_t ifindex, const struct lb_addr *addr)
 {
 	for (const struct lb_assignment *a = p->own; a && a < p->own + p->own_count; a++)
-		if (a->ifindex == ifindex && a->addr.sa.sa_family == addr->sa.sa_family &&
+		if (a->ifindex == ifindex && !lb_announce_task_has(p->task, &a->addr) &&
+		    a->addr.sa.sa_family == addr->sa.sa_family &&
 		    (addr->sa.sa_family == AF_INET ||
 		     IN6_IS_ADDR_LINKLOCAL(&a->addr.in6.sin6_addr)))
 			return true;
@@ -86,7 +88,7 @@ static bool vrrp_has_sender(const struct printer *p, uint32_t ifindex, const str
  * <ret> has the last interface, or is all zero.
  */
 static bool vrrp_check_interface(const struct printer *p, uint32_t ifindex,
-				 const struct lb_addr *addr, struct lb_netlink_iface *ret)
+				 struct lb_netlink_iface *ret)
 {
 	const struct lb_announce_options *o = p->task->options;
 	const char *problem = NULL;
@@ -107,8 +109,22 @@ static bool vrrp_check_interface(const struct printer *p, uint32_t ifindex,
 	}
 	if (!ret->up || !ret->carrier)
 		lb_announce_complain(p->task, "the interface %s has no link", ret->name);
-	else if (!vrrp_has_sender(p, ifindex, addr))
-		lb_announce_complain(p->task, "the interface %s has no %s address", ret->name,
+	return true;
+}
+
+/* If the interface of <addr> has no address of its own, as a VLAN may, VRRP uses that of the node. */
+static bool vrrp_find_interfaces(struct printer *p, const struct lb_addr *addr)
+{
+	const uint32_t device = vrrp_choose_interface(p, addr);
+	const uint32_t voice = vrrp_has_sender(p, device, addr)
+				       ? device
+				       : vrrp_find_holder(p, &p->task->options->address);
+
+	if (!vrrp_check_interface(p, device, &p->device) ||
+	    !vrrp_check_interface(p, voice, &p->voice))
+		return false;
+	if (!vrrp_has_sender(p, voice, addr))
+		lb_announce_complain(p->task, "the interface %s has no %s address", p->device.name,
 				     addr->sa.sa_family == AF_INET ? "IPv4" : "link-local IPv6");
 	return true;
 }
@@ -125,7 +141,10 @@ static uint32_t vrrp_priority(const struct printer *p, const struct lb_addr *add
 	return PRIORITY_MIN + lb_hash_mix(lb_hash(both, sizeof(both))) % PRIORITIES;
 }
 
-/* With nopreempt, a node that returns does not take an address back. */
+/*
+ * With nopreempt, a node that returns does not take an address back. The comments have the indexes
+ * of the interfaces, because keepalived needs a reload when one is created anew.
+ */
 static void vrrp_print_instance(const struct printer *p, const struct lb_addr *addr,
 				uint32_t number)
 {
@@ -134,20 +153,22 @@ static void vrrp_print_instance(const struct printer *p, const struct lb_addr *a
 
 	fprintf(p->to,
 		"vrrp_instance %s {\n"
-		"    interface %s\n"
+		"    interface %s # %u\n"
 		"    mcast_dst_ip %s%u\n"
 		"    virtual_router_id %u\n"
 		"    advert_int 0.5\n"
 		"    priority %u\n"
 		"%s"
 		"    virtual_ipaddress {\n"
-		"        %s\n"
+		"        %s dev %s # %u\n"
 		"    }\n"
 		"}\n",
-		host, p->interface.name, addr->sa.sa_family == AF_INET ? "224.0.0." : "ff02::4747:",
+		host, p->voice.name, p->voice.ifindex,
+		addr->sa.sa_family == AF_INET ? "224.0.0." : "ff02::4747:",
 		FIRST_GROUP + number / LB_ANNOUNCING_GROUP_IDS,
 		1 + number % LB_ANNOUNCING_GROUP_IDS, priority,
-		priority == OWNER ? "" : "    nopreempt\n", host);
+		priority == OWNER ? "" : "    nopreempt\n", host, p->device.name,
+		p->device.ifindex);
 }
 
 /* The instances have the order of lb-kube's file. An address that it lacks is being withdrawn. */
@@ -164,8 +185,7 @@ static void vrrp_print_instances(struct printer *p)
 		struct lb_addr addr;
 
 		if (number && lb_announce_parse_host(host, &addr) &&
-		    lb_announce_task_has(p->task, &addr) &&
-		    vrrp_check_interface(p, vrrp_choose_interface(p, &addr), &addr, &p->interface))
+		    lb_announce_task_has(p->task, &addr) && vrrp_find_interfaces(p, &addr))
 			vrrp_print_instance(p, &addr, strtoul(number, NULL, 10));
 	}
 }
