@@ -11,9 +11,9 @@
 #include "base/addr.h"
 
 /*
- * Changes each interface that may lead to other hosts: not the ports of a bridge or bond, and a veth
- * only if it has <own> or an IPv4 network. <mark> tells the records of different programs apart.
- * Returns 0 or the first -errno.
+ * Changes each interface that may lead to other hosts: not the ports of a bridge or bond, and a
+ * veth only if it has <own> or an IPv4 network. <mark> tells the records of different programs
+ * apart. Returns 0 or the first -errno.
  */
 int lb_arp_hide_loopback(uint32_t mark, const struct lb_addr *own);
 /* Undoes that. A value that something else has changed meanwhile stays. 0 or the first -errno. */

@@ -287,7 +287,7 @@ static void fence_put_filter(struct lb_nft_batch *b, const char *chain, enum ref
 }
 
 /*
- * The rule for wildcards misses a socket that is bound to the address, and a SYN that meets a socket
+ * The rule for wildcards misses a socket that is bound to the address, and a SYN that meets one
  * in TIME_WAIT (nft_socket_eval()). The owner of a socket shows only in what it sends.
  */
 static void fence_put_answers(struct lb_nft_batch *b, const struct family *f, uint32_t owner,

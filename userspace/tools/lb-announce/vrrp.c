@@ -112,7 +112,7 @@ static bool vrrp_check_interface(const struct printer *p, uint32_t ifindex,
 	return true;
 }
 
-/* If the interface of <addr> has no address of its own, as a VLAN may, VRRP uses that of the node. */
+/* If the interface has no address of its own, as a VLAN may, VRRP uses that of the node. */
 static bool vrrp_find_interfaces(struct printer *p, const struct lb_addr *addr)
 {
 	const uint32_t device = vrrp_choose_interface(p, addr);

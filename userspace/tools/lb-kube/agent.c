@@ -180,7 +180,7 @@ static void agent_review(struct lb_kube_agent *a, bool ready)
 {
 	a->review_ms = lb_clock_ms() + REVIEW_MS;
 	a->scan |= a->has_blocks || a->absent || access(a->store->options->output, F_OK);
-	lb_kube_network_watch_daemon(&a->network, a->absent);
+	lb_kube_presence_update(&a->network.presence, a->network.addresses, a->absent);
 	lb_kube_network_repair(&a->network, ready);
 	lb_kube_announcer_send_ids(a->store, &a->ids);
 	lb_kube_announcer_report(a->store, a->network.trouble);

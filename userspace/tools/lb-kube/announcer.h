@@ -5,7 +5,7 @@
 
 #include "tools/lb-kube/store.h"
 
-/* Writes the numbers of the addresses, unless *written has the same text. Free that with free(3). */
+/* Writes the addresses' numbers, unless *written has the same text. The caller frees that. */
 void lb_kube_announcer_send_ids(const struct lb_kube_store *store, char **written);
 /*
  * Tells lb-announce the <trouble> of the host's addresses and routes, which may be "". Complains at

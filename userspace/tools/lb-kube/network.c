@@ -4,11 +4,9 @@
 
 #include "base/clock.h"
 #include "base/hash.h"
-#include "base/hidden.h"
 #include "base/log.h"
 #include "host/arp.h"
 #include "host/conntrack_nat.h"
-#include "host/listening.h"
 #include "host/marked.h"
 #include "tools/common/tool.h"
 
@@ -58,13 +56,13 @@ static int network_fence(struct lb_kube_network *n, json_t *on_lo, bool yields)
 {
 	struct lb_fence f = {n->options->fence,
 			     .open = n->open,
-			     .open_count = n->unattended ? 0 : n->open_count,
+			     .open_count = n->presence.unattended ? 0 : n->open_count,
 			     .closed = n->closed,
 			     .closed_count = n->closed_count,
 			     .bars_wildcards = n->options->listen_port,
-			     .owner = n->knows_owner ? &n->owner : NULL,
+			     .owner = n->presence.knows_owner ? &n->presence.owner : NULL,
 			     .bars_dnat = *n->options->node,
-			     .yields = yields && !n->unattended && !n->was_unattended};
+			     .yields = yields && !n->presence.unattended && !n->was_unattended};
 	json_auto_t *all = json_copy(n->addresses);
 	const json_t *value;
 	const char *text;
@@ -75,7 +73,7 @@ static int network_fence(struct lb_kube_network *n, json_t *on_lo, bool yields)
 		LB_KUBE_APPEND(f.addresses, f.addresses_count, lb_kube_ip(text));
 	err = lb_fence_set(&f);
 	if (!err)
-		n->was_unattended = n->unattended;
+		n->was_unattended = n->presence.unattended;
 	free(f.addresses);
 	return err;
 }
@@ -202,102 +200,6 @@ void lb_kube_network_repair(struct lb_kube_network *n, bool in_charge)
 		n->trouble[0] = '\0';
 }
 
-/* --- the daemon's sockets --------------------------------------------------------------------- */
-
-struct search {
-	const struct lb_kube_network *network;
-	const json_t *addresses;
-	uid_t daemon;
-	bool found;
-};
-
-static bool network_is_hidden(const struct lb_kube_network *n, const struct lb_addr *addr)
-{
-	return lb_addr_port(addr) == n->options->listen_port && lb_hidden_is_address(addr);
-}
-
-static void network_on_user(void *search, const struct lb_addr *addr, uid_t uid)
-{
-	struct search *s = search;
-
-	s->found |= uid == s->daemon && (json_object_get(s->addresses, LB_KUBE_HOST(addr)) ||
-					 network_is_hidden(s->network, addr));
-}
-
-/* Whether the user <daemon> has a socket for one of <addresses>: 1, 0 or -errno. */
-static int network_is_used(const struct lb_kube_network *n, const json_t *addresses, uid_t daemon)
-{
-	struct search s = {n, addresses, daemon};
-	const int err = lb_listening_each(IPPROTO_TCP, network_on_user, &s)
-				?: lb_listening_each(IPPROTO_UDP, network_on_user, &s);
-
-	return s.found ? 1 : err;
-}
-
-static void network_on_owner(void *network, const struct lb_addr *addr, uid_t uid)
-{
-	struct lb_kube_network *n = network;
-
-	if (!network_is_hidden(n, addr))
-		return;
-	n->owner = uid;
-	n->knows_owner = true;
-}
-
-/* The next daemon may have another user. */
-static void network_find_owner(struct lb_kube_network *n)
-{
-	if (n->unattended)
-		n->unattended = n->knows_owner = false;
-	for (int udp = 0; udp < 2 && !n->knows_owner && n->options->listen_port && n->open_count;
-	     udp++)
-		(void)lb_listening_each(udp ? IPPROTO_UDP : IPPROTO_TCP, network_on_owner, n);
-}
-
-static void network_drop_sign(struct lb_kube_network *n)
-{
-	lb_cleanup_close(&n->sign);
-	n->sign = -1;
-}
-
-/*
- * An ending lb-kube removes all addresses, unless the daemon's user has a socket at one of them.
- * That of 56a4a95e cannot recognise hidden sockets, so this one shows it that a daemon serves.
- */
-static void network_show_sign(struct lb_kube_network *n)
-{
-	const char *text = json_object_iter_key(json_object_iter(n->addresses));
-	struct lb_addr addr = lb_kube_ip(text);
-	const int on = 1;
-
-	lb_addr_set_port(&addr, n->options->listen_port);
-	if (n->sign >= 0 && lb_addr_equal(&addr, &n->sign_addr))
-		return;
-	network_drop_sign(n);
-	if (!text || !n->options->listen_port)
-		return;
-	n->sign_addr = addr;
-	n->sign = socket(addr.sa.sa_family, SOCK_DGRAM | SOCK_CLOEXEC, 0);
-	if (n->sign < 0 || setsockopt(n->sign, SOL_SOCKET, SO_REUSEADDR, &on, sizeof(on)) ||
-	    setsockopt(n->sign, IPPROTO_IP, IP_FREEBIND, &on, sizeof(on)) ||
-	    bind(n->sign, &addr.sa, lb_addr_len(&addr)))
-		network_drop_sign(n);
-}
-
-void lb_kube_network_watch_daemon(struct lb_kube_network *n, bool absent)
-{
-	if (!absent) {
-		network_find_owner(n);
-		network_show_sign(n);
-		return;
-	}
-	network_drop_sign(n);
-	if (n->knows_owner)
-		n->unattended = !network_is_used(n, n->addresses, n->owner);
-}
-
-/* --- the rules -------------------------------------------------------------------------------- */
-
 /* Of the Services that share an address, the oldest one with the policy Local decides. */
 static json_t *network_choose_addresses(const struct lb_kube_store *store)
 {
@@ -351,7 +253,7 @@ void lb_kube_network_follow(struct lb_kube_network *n, const struct lb_kube_stor
 	n->addresses = network_choose_addresses(store);
 	if (!network_list_ports(n, store) && json_equal(was, n->addresses))
 		return;
-	lb_kube_network_watch_daemon(n, false);
+	lb_kube_presence_update(&n->presence, n->addresses, false);
 	lb_kube_network_repair(n, true);
 }
 
@@ -364,8 +266,8 @@ void lb_kube_network_clear(struct lb_kube_network *n, uid_t daemon)
 		return;
 	err = lb_marked_each(LB_MARKED_ON_LO, n->options->table, network_collect, on_lo);
 	json_object_update(all, on_lo);
-	network_drop_sign(n);
-	err = err ?: network_is_used(n, all, daemon);
+	lb_kube_presence_drop_sign(&n->presence);
+	err = err ?: lb_kube_presence_find(&n->presence, all, daemon);
 	if (err > 0)
 		return;
 	lb_kube_replace(&n->addresses, NULL);
@@ -379,7 +281,7 @@ void lb_kube_network_clear(struct lb_kube_network *n, uid_t daemon)
 
 int lb_kube_network_open(struct lb_kube_network *n, const struct lb_kube_options *o)
 {
-	*n = (struct lb_kube_network){.options = o, .sign = -1};
+	*n = (struct lb_kube_network){.options = o, .presence = {o, .sign = -1}};
 	return !o->pool.count || lb_tool_use_net_admin() ? 0 : -EPERM;
 }
 
@@ -389,7 +291,7 @@ void lb_kube_network_close(struct lb_kube_network *n)
 	json_decref(n->reclaimed);
 	json_decref(n->unused);
 	json_decref(n->unwanted);
-	network_drop_sign(n);
+	lb_kube_presence_drop_sign(&n->presence);
 	free(n->open);
 	free(n->closed);
 }

@@ -10,6 +10,7 @@
 #include <sys/types.h>
 
 #include "host/fence.h"
+#include "tools/lb-kube/presence.h"
 #include "tools/lb-kube/store.h"
 
 struct lb_kube_network {
@@ -21,13 +22,9 @@ struct lb_kube_network {
 	json_t *unused;      /* address on lo that no rule has -> since when */
 	json_t *unwanted;    /* the same for a route */
 	json_t *reclaimed;   /* the UDP ports whose old entries of DNAT are deleted */
-	uid_t owner;         /* of the daemon's sockets at the port of `listen_via` */
-	bool knows_owner;    /* such sockets have been seen */
-	bool unattended;     /* no daemon has them any more, so all ports are closed */
-	bool was_unattended; /* when the fence was last written */
-	int sign;            /* a socket at <sign_addr> while the daemon runs, or -1 */
-	struct lb_addr sign_addr;
-	char trouble[160]; /* of the last attempt; "": it has succeeded */
+	struct lb_kube_presence presence;
+	bool was_unattended; /* the last fence has closed all ports for lack of a daemon */
+	char trouble[160];   /* of the last attempt; "": it has succeeded */
 };
 
 /* Returns 0, or -EPERM if there is a pool and the process lacks CAP_NET_ADMIN. */
@@ -41,8 +38,6 @@ void lb_kube_network_follow(struct lb_kube_network *n, const struct lb_kube_stor
  * process is <in_charge> of the host, it only restores a missing fence.
  */
 void lb_kube_network_repair(struct lb_kube_network *n, bool in_charge);
-/* Call it before a repair. <absent>: our daemon does not answer, but another pod's may serve. */
-void lb_kube_network_watch_daemon(struct lb_kube_network *n, bool absent);
 /*
  * Removes everything, unless a process of the user <daemon> still listens at one of the addresses.
  */
