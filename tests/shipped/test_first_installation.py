@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 """
-docs/guide/kubernetes.md on two real nodes: an installation, the removal, and a move from MetalLB.
+docs/guide/kubernetes.md on two real nodes: installation, removal, a move from MetalLB, ufw.
 `make kube-test` runs these tests. They share their nodes, in order.
 """
 import contextlib
@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 import node
-from cluster import KUBECTL, guide_block, running, snapshot, web_pod
+from cluster import KUBECTL, attracting, guide_block, running, snapshot, web_pod
 from lan import CLIENT_ADDR, NODES
 from lbtest.process import ROOT, wait_until
 from visitors import Load
@@ -122,15 +122,11 @@ def test_a_pod_that_cannot_announce_is_not_ready_and_stops_the_update(cluster):
     cluster.wait_answers(cluster.targets("git"), {"git"})
 
 
-def remove(cluster):
+def test_after_the_removal_the_hosts_are_as_before(cluster):
+    assert all(snapshot(host) != before for host, before in zip(cluster.hosts, cluster.before))
     cluster.sh("cd /mnt\n" + guide_block("kubectl delete -k"))
     for host in cluster.hosts:
         host.wait("! pidof lb-kube")
-
-
-def test_after_the_removal_the_hosts_are_as_before(cluster):
-    assert all(snapshot(host) != before for host, before in zip(cluster.hosts, cluster.before))
-    remove(cluster)
     assert [snapshot(host) for host in cluster.hosts] == cluster.before
 
 
@@ -154,3 +150,18 @@ def test_a_move_from_metallb_refuses_no_client(cluster):
     # The clients come one after the other, so kube-proxy can have one when the address moves.
     assert [type(error) for *_, error in load.failed] in ([], [ConnectionResetError])
     assert cluster.targets("web") == targets
+
+
+def test_behind_ufw_one_node_answers_for_each_address(cluster):
+    for host in cluster.hosts:
+        host.sh(guide_block("ufw allow") + """ufw default allow routed
+            for port in 6443 10250; do ufw allow $port/tcp; done; ufw --force enable""")
+    cluster.configure()
+    cluster.settle()
+    targets = cluster.expose("walled", "web")
+    cluster.wait_answers(targets, cluster.pods)
+    with Load(cluster.net, targets) as load:
+        load.wait_for(200)  # longer than an election
+    assert not load.failed
+    assert [len(attracting(cluster, target)) for target in targets] == [1, 1]
+    assert "l4lb_cluster_peers_passable 1" in cluster.sh("curl -sf http://127.0.0.1:4748/metrics")

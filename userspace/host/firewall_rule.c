@@ -10,6 +10,7 @@
 #include <netinet/ip6.h>
 #include <netinet/tcp.h>
 #include <sys/param.h>
+#include <unistd.h>
 
 #include <linux/netfilter.h>
 #include <linux/netfilter/nf_tables_compat.h>
@@ -53,6 +54,7 @@ enum loaded {
 	ROUTE_MSS,
 	SOURCE_IPV4,
 	SOURCE_IPV6,
+	USER, /* of the packet's socket */
 	OWN_PORT,
 	PEER_PORT, /* the other host's; it stays loaded while comparisons follow */
 };
@@ -194,6 +196,8 @@ static void nft_compare(struct rule *r, const struct nlattr *data)
 		nft_note_interface(r, value);
 	if (r->loaded == PROTOCOL && op == NFT_CMP_EQ && with != IPPROTO_TCP)
 		r->path.questions = 0;
+	if (r->loaded == USER && op == NFT_CMP_NEQ && ntohl(with) == geteuid())
+		r->path.questions &= ~LB_FIREWALL_SOURCES;
 	if (nft_excludes_loopback(r->loaded, op == NFT_CMP_EQ, value))
 		r->path.questions &= ~LB_FIREWALL_LOOPBACK;
 	if (nft_is_no_client(r->loaded, value))
@@ -361,6 +365,8 @@ static enum loaded nft_meta(struct rule *r, const struct nlattr *data)
 		return IFINDEX;
 	if (key == (r->path.out ? NFT_META_OIFNAME : NFT_META_IIFNAME))
 		return IFNAME;
+	if (key == NFT_META_SKUID)
+		return USER;
 	if (key != NFT_META_MARK)
 		return key == NFT_META_L4PROTO ? PROTOCOL : UNKNOWN;
 	if (!lb_netlink_inside(data, NFTA_META_SREG))

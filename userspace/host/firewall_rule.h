@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* The questions about the firewall, and what one rule of nftables adds to their answers. Pure. */
+/* The questions about the firewall, and what one rule of nftables adds to their answers. */
 #ifndef LB_HOST_FIREWALL_RULE_H
 #define LB_HOST_FIREWALL_RULE_H
 

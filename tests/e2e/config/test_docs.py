@@ -30,7 +30,7 @@ NOT_RUN = {
     r"make run|scripts/run": "test_make_run.py runs it",
     r"layer4-lb .*--share-listeners": "test_rolling_update.py runs it",
     r"make (install|deb|deps)|install|apt|dpkg|editor|systemctl|modprobe|rm /etc/"
-    r"|useradd|chmod o\+x /sys/|sysctl -w ":
+    r"|useradd|chmod o\+x /sys/|sysctl -w |ufw allow ":
         "changes the host",
     r"tar -xzf layer4-lb-|layer4-lb-\S+/install": "test_dist.py runs them",
     r"ip (route|rule) (add|replace)": "test_client_address.py runs them on a backend",

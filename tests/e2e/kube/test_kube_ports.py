@@ -230,10 +230,11 @@ def test_a_pod_that_ends_leaves_the_addresses_to_one_with_another_listen_port(ku
     assert old.attracted() == {address} and kube.served(address) == "a"
 
 
-def test_the_fence_leaves_clients_of_a_pool_on_nat(kube):
+@pytest.mark.parametrize("policy", ["Cluster", "Local"])
+def test_the_fence_leaves_clients_of_a_pool_on_nat(kube, policy):
     node = kube.node(defaults={}).start("--pool", POOL)
     kube.service("empty", BOTH, pods="")
-    address = kube.service("web", [22]).address()
+    address = kube.service("web", [22], externalTrafficPolicy=policy).address()
     kube.settle()
 
     def on_nat():

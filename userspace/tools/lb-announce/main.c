@@ -7,7 +7,7 @@
  *           daemon is ready, and the lock is free or handed over
  *   silent -----------------------------------------------------> speaks
  *          <-----------------------------------------------------
- *           daemon has not been ready for GRACE_MS: withdraw
+ *           daemon is gone, or has not been ready for GRACE_MS: withdraw
  *           the next pod asks for the lock: hand over
  */
 #include <errno.h>
@@ -54,16 +54,19 @@ static void announce_on_signal(int number)
 	stopped = 1;
 }
 
-/* A daemon that is silent for some seconds is not ready. */
-static bool announce_is_daemon_ready(const struct lb_announce_options *o)
+/* 0: the daemon is ready. -EAGAIN: it is not, or stays silent. -ESRCH: none runs. */
+static int announce_ask_daemon(const struct lb_announce_options *o)
 {
 	struct lb_ask ask = {.end_ms = lb_clock_ms()};
 	LB_AUTO_FREE char *reply = NULL;
 	size_t len;
+	int err;
 
 	lb_ask_add(&ask, "ready");
-	return !lb_ask_at(o->socket, &ask, LB_ASK_AGAIN_MS, &reply, &len) &&
-	       !strncmp(reply, READY_REPLY, strlen(READY_REPLY));
+	err = lb_ask_at(o->socket, &ask, LB_ASK_AGAIN_MS, &reply, &len);
+	if (err == -ECONNREFUSED || err == -ENOENT)
+		return -ESRCH;
+	return err || strncmp(reply, READY_REPLY, strlen(READY_REPLY)) ? -EAGAIN : 0;
 }
 
 static void announce_set_state(struct announce *a, const char *prefix, const char *text)
@@ -125,7 +128,8 @@ static void announce_seek_lock(struct announce *a)
  */
 static void announce_step(struct announce *a)
 {
-	const bool ready = announce_is_daemon_ready(a->options);
+	const int answer = announce_ask_daemon(a->options);
+	const bool ready = !answer;
 	const uint64_t now_ms = lb_clock_ms();
 
 	if (ready)
@@ -141,7 +145,7 @@ static void announce_step(struct announce *a)
 	}
 	if (a->lock < 0 && (ready || a->yielded_ms))
 		announce_seek_lock(a);
-	if (a->lock >= 0 && now_ms >= a->ready_ms + GRACE_MS) {
+	if (a->lock >= 0 && (answer == -ESRCH || now_ms >= a->ready_ms + GRACE_MS)) {
 		lb_announce_speaker_withdraw(&a->speaker);
 		announce_release(a);
 	}
