@@ -23,7 +23,7 @@ def guide_block(words):
     """The first block of code in the manual that has these words, without prompts."""
     blocks = re.findall(r"^```\w+\n(.*?)^```", "".join(page.read_text() for page in PAGES),
                         re.M | re.S)
-    return re.sub(r"(?m)^\$ ", "", next(block for block in blocks if words in block))
+    return re.sub(r"(?m)^[$#] ", "", next(block for block in blocks if words in block))
 
 
 def web_pod(linger):
