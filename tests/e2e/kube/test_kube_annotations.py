@@ -56,8 +56,8 @@ def annotated(kube, port, annotations):
     return kube.service(f"web{port}", [port, f"UDP/{port}"], annotations=annotations)
 
 
-def test_each_annotation_of_the_guide_sets_its_key(kube):
-    table = (ROOT / "docs/guide/kubernetes.md").read_text().partition("| annotation |")[2]
+def test_each_annotation_of_the_manual_sets_its_key(kube):
+    table = (ROOT / "docs/kubernetes.md").read_text().partition("| annotation |")[2]
     assert set(GOOD) == {name for row in table.partition("\n\n")[0].splitlines()
                          for name in re.findall("`(.*?)`", row.split("|")[1])}
     node = kube.node().start()
