@@ -32,6 +32,11 @@ WIRING: dict[str, dict[str, tuple[str, ...]]] = {
     "back": {"lb-1": ("eth1", "10.83.0.1"), "lb-2": ("eth1", "10.83.0.2"),
              SERVERS: ("eth0", *BACKENDS.values())},
 }
+# Chance must not decide which clients hear that no node has the address. So the router has no rate
+# limit, and forwards on one processor: when ARP fails, neigh_invalidate() drops the rest of its
+# queue without errors as soon as another processor forwards a packet to the same address.
+ROUTER_SYSCTLS = ["net.ipv4.ip_forward=1", "net.ipv4.icmp_ratemask=0",
+                  "net.core.rps_default_mask=1"]
 
 # An outage is an element of one of these sets. The kernel ends it on time, however busy it is.
 TRAPS = {
@@ -82,8 +87,7 @@ class PairNet(Net):
         self.sh(role, "ip -batch - <<END\n" + "\n".join(commands) + "\nEND")
 
     def build(self) -> None:
-        # With a rate limit, chance would decide which clients hear that no node has the address.
-        special = {ROUTER: ["net.ipv4.ip_forward=1", "net.ipv4.icmp_ratelimit=0"], SWITCHES: [
+        special = {ROUTER: ROUTER_SYSCTLS, SWITCHES: [
             "net.bridge.bridge-nf-call-iptables=0", "net.ipv6.conf.default.disable_ipv6=1"],
             CLIENTS: [f"net.ipv4.tcp_timestamps={int(self.story.client != 'no-timestamps')}"],
             **{node: ["net.ipv4.conf.all.rp_filter=1"] for node in NODES}}
