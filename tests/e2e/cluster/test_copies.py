@@ -264,11 +264,14 @@ def fill(site, node):
              MANY, "site", seconds=60)
 
 
+@pytest.mark.alone(reason="the cluster's thread has a low priority, and other tests starve it")
 @pytest.mark.parametrize("moves", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_a_new_heir_gets_100000_flows(tmp_path, moves):
     with contextlib.closing(Site(tmp_path, count=2)) as site:
         one, two = site.nodes
         for node in site.nodes:
+            # The daemon would end the flows of clients that the firewall refuses.
+            node.firewall += "add rule inet firewall input iif eth0 tcp dport 6980 accept\n"
             node.config["graft"]["max_flows"] = MANY
             node.config["rules"] = [rule(
                 "r", f"{SHARED[4]}:6980", [f"{SERVER_ADDR[4]}:{7980 + i}" for i in range(6)],
