@@ -28,7 +28,7 @@ def ban(net, how):
     with contextlib.ExitStack() as stack:
         for addr in BANNED:
             stack.enter_context(clients.address(net, CLIENT, addr))
-        stack.enter_context(sysctls(net, [(BACKEND, "net.ipv4.icmp_ratelimit", 0)]))
+        stack.enter_context(sysctls(net, [(BACKEND, "net.ipv4.icmp_ratemask", 0)]))
         stack.enter_context(net.nft(BACKEND, "chain c { type filter hook input priority 0; "
                                              f"ip saddr {{ {', '.join(BANNED)} }} {how}; }}"))
         yield

@@ -181,7 +181,7 @@ HOUR = 3600000
 @pytest.fixture
 def every_error(udp):
     """The backends' host reports each datagram to a closed port."""
-    udp.enter(sysctls(udp.net, [(BACKEND, "net.ipv4.icmp_ratelimit", 0),
+    udp.enter(sysctls(udp.net, [(BACKEND, "net.ipv4.icmp_ratemask", 0),
                                 (BACKEND, "net.ipv6.icmp.ratelimit", 0)]))
 
 
