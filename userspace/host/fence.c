@@ -13,7 +13,7 @@
  *   }
  *   chain answers {                                      # only with an owner
  *           type filter hook output priority dstnat - 10
- *           ip saddr @addresses4 meta skuid != OWNER oif != lo tcp flags syn,ack / syn,ack drop
+ *           ip saddr @addresses4 meta skuid != OWNER oif != lo reject with tcp reset
  *           ip saddr @addresses4 meta skuid != OWNER oif != lo meta l4proto udp drop
  *   }
  *   chain own_clients {                                  # only while a port is listed as closed
@@ -288,21 +288,15 @@ static void fence_put_filter(struct lb_nft_batch *b, const char *chain, enum ref
 
 /*
  * The rule for wildcards misses a socket that is bound to the address, and a SYN that meets one
- * in TIME_WAIT (nft_socket_eval()). The owner of a socket shows only in what it sends.
+ * in TIME_WAIT (nft_socket_eval()). The owner of a socket shows only in what it sends, and not in a
+ * SYN-ACK with a cookie (tcp_make_synack()). The reset goes to the socket, because once that is
+ * closed, its retransmissions would have no owner either.
  */
 static void fence_put_answers(struct lb_nft_batch *b, const struct family *f, uint32_t owner,
 			      bool tcp)
 {
-	const uint8_t flags = TH_SYN | TH_ACK;
-
 	lb_nft_put_rule(b, "answers");
 	lb_nft_match_meta(b, NFT_META_L4PROTO, tcp ? IPPROTO_TCP : IPPROTO_UDP);
-	if (tcp) {
-		fence_load(b, NFT_PAYLOAD_TRANSPORT_HEADER, offsetof(struct tcphdr, th_flags), 1,
-			   NFT_REG_1);
-		lb_nft_mask(b, &flags, 1);
-		lb_nft_compare(b, NFT_CMP_EQ, &flags, 1);
-	}
 	lb_nft_match_meta(b, NFT_META_NFPROTO, f->number);
 	fence_load(b, NFT_PAYLOAD_NETWORK_HEADER, f->offset - f->len, f->len, NFT_REG_1);
 	fence_look_up(b, f->sets[ADDRESSES], 0);
@@ -310,7 +304,10 @@ static void fence_put_answers(struct lb_nft_batch *b, const struct family *f, ui
 	lb_nft_compare(b, NFT_CMP_NEQ, &(uint32_t){LOOPBACK}, 4);
 	lb_nft_load_meta(b, NFT_META_SKUID, NFT_REG_1);
 	lb_nft_compare(b, NFT_CMP_NEQ, &owner, 4);
-	fence_verdict(b, NF_DROP);
+	if (tcp)
+		fence_reject(b, true);
+	else
+		fence_verdict(b, NF_DROP);
 }
 
 static void fence_put_no_dnat(struct lb_nft_batch *b, const char *chain, uint32_t hook)

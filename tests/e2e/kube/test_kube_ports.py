@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
 """Ports that another Service or program has. None of them holds up other ports."""
+import ctypes
 import json
 import signal
 import socket
@@ -203,7 +204,7 @@ def test_a_program_of_the_node_cannot_answer_at_the_pool_after_a_crash(kube):
     wait(lambda: "TIME-WAIT" in node.run("ss", "-tan", "sport = :22").stdout, "both have closed")
     again.bind(own)
     again.settimeout(1)
-    with pytest.raises(TimeoutError):
+    with pytest.raises((TimeoutError, ConnectionRefusedError)):
         again.connect((address, 22))
     sshd.setblocking(False)
     with pytest.raises(BlockingIOError):
@@ -214,6 +215,34 @@ def test_a_program_of_the_node_cannot_answer_at_the_pool_after_a_crash(kube):
     wait(lambda: kube.served(address, 53, "UDP", clients=1, seconds=0.2) == "-", "all is closed")
     node.daemon.start()
     kube.wait_served("a", address, 53, "UDP")
+
+
+def test_a_program_of_the_node_cannot_answer_a_client_that_has_got_a_syn_cookie(kube):
+    """That program also has a socket like the daemon's hidden ones."""
+    node = kube.node()
+    setting = "net.ipv4.tcp_syncookies"
+    kube.stack.callback(node.run, "sysctl", f"{setting}=1")
+    node.run("sysctl", f"{setting}=2")
+    node.net.ip(LB, "addr add 240.0.0.1/32 dev lo")
+    kube.stack.callback(node.net.ip, LB, "addr del 240.0.0.1/32 dev lo")
+    kube.keep(node.listen("240.0.0.1", 4745, uid=STRANGER))
+    node.start("--pool", POOL, "--listen-port", 4745)
+    address = kube.service("web", [53]).address()
+    kube.wait_served("a", address, 53)
+    named = kube.keep(node.listen(address, 53, uid=STRANGER))
+
+    def answer():
+        ctypes.CDLL(None).setfsuid(STRANGER)  # only for this thread
+        with named.accept()[0] as accepted:
+            accepted.send(b"answer")
+    node.process.signal(signal.SIGSTOP)
+    node.daemon.crash()
+    with kube.connect(address, 53) as client:
+        kube.net.call(LB, answer)
+        client.settimeout(2)  # covers retransmissions
+        with pytest.raises((TimeoutError, ConnectionResetError)):
+            client.recv(9)
+    node.process.signal(signal.SIGCONT)
 
 
 @pytest.mark.parametrize("old_port", [0, 4745])

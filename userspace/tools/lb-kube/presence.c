@@ -2,8 +2,11 @@
 /* See presence.h. A list of sockets that cannot be read must never count as "no daemon". */
 #include "tools/lb-kube/presence.h"
 
+#include <unistd.h>
+
 #include "base/hidden.h"
 #include "host/listening.h"
+#include "tools/lb-kube/daemon.h"
 
 struct search {
 	const struct lb_kube_presence *presence;
@@ -34,20 +37,14 @@ int lb_kube_presence_find(const struct lb_kube_presence *p, const json_t *addres
 	return s.found ? 1 : err;
 }
 
-static void presence_on_owner(void *presence, const struct lb_addr *addr, uid_t uid)
-{
-	struct lb_kube_presence *p = presence;
-
-	if (!presence_is_hidden(p, addr))
-		return;
-	p->owner = uid;
-	p->knows_owner = true;
-}
-
+/* Any user can bind a hidden address, so the admin socket tells who runs the daemon. */
 static void presence_find_owner(struct lb_kube_presence *p)
 {
-	for (int udp = 0; udp < 2 && !p->knows_owner && p->options->listen_port; udp++)
-		(void)lb_listening_each(udp ? IPPROTO_UDP : IPPROTO_TCP, presence_on_owner, p);
+	if (p->knows_owner || !p->options->listen_port)
+		return;
+	p->owner = geteuid();
+	lb_kube_daemon_find_user(p->options, &p->owner);
+	p->knows_owner = lb_kube_presence_find(p, NULL, p->owner) > 0;
 }
 
 void lb_kube_presence_drop_sign(struct lb_kube_presence *p)
