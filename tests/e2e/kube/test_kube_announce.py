@@ -124,6 +124,23 @@ def test_services_that_come_all_the_time_neither_stop_nor_repeat_an_election(kub
             for address in first] == [1, 1]
 
 
+def test_addresses_stay_where_they_are_when_a_deleted_service_changes_their_ids(kube):
+    """Both ranges prefer the same ids, so each younger address then gets the id of an older one."""
+    pool = "10.81.8.10-10.81.8.12,10.81.9.10-10.81.9.12"
+    first = announcing(kube, 1, pool=pool)
+    services = [kube.service(f"web{number}") for number in range(6)]
+    addresses = {service.address() for service in services}
+    wait_equal(lambda: held(first.node), addresses)
+    second = announcing(kube, 2, pool=pool)
+    wait_equal(second.state, "")
+    addresses.remove(services[1].address())
+    services[1].delete()
+    wait(lambda: len(held(first.node)) < 6, "the address is withdrawn")
+    later = kube.service("later").address()
+    wait_each_held_once([first.node, second.node], {*addresses, later})
+    assert held(first.node) >= addresses
+
+
 def test_a_new_interface_takes_the_address_off_the_old_one(kube):
     old = announcing(kube, 1)
     address = kube.service("web").address()
@@ -159,6 +176,17 @@ def test_a_killed_keepalived_or_container_leaves_no_address_behind(kube):
     assert held(node) == {address}
     announcer.start()
     wait_equal(lambda: (announcer.state(), held(node)), ("the daemon is not ready", set()))
+
+
+def test_a_new_pod_removes_what_a_killed_one_has_left(kube):
+    old = announcing(kube, 1)
+    local = kube.service("local", externalTrafficPolicy="Local")
+    wait_equal(lambda: held(old.node), {local.address()})
+    old.process.kill()
+    local.set_pods("a", node="node-2")
+    wait_equal(old.node.attracted, set())
+    new = kube.keep(old.successor()).start()
+    wait_equal(lambda: (new.state(), held(old.node)), ("", set()))
 
 
 @pytest.mark.parametrize("before", [["0", "0"], ["1", "1"]], ids=["default", "changed"])

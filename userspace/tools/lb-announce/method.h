@@ -11,6 +11,8 @@ struct lb_announce_method {
 	const char *const *litter;  /* files of a killed program that would stop the next one */
 	uint32_t reload_ms;         /* least time between two reloads */
 	void (*print)(struct lb_announce_task *t, FILE *to);
+	/* Whether a reload from the text <before> to <after> could lose addresses. May be NULL. */
+	bool (*needs_restart)(const char *before, const char *after);
 	/* Asks the running program for trouble. May be NULL. */
 	void (*check)(struct lb_announce_task *t);
 };

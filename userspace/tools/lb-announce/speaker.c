@@ -33,13 +33,14 @@ static void speaker_sweep(const struct lb_announce_task *t)
 void lb_announce_speaker_withdraw(struct lb_announce_speaker *s)
 {
 	lb_announce_child_stop(&s->child);
-	s->task.inherits = false;
+	s->task.inherits = s->is_restarted = false;
 	speaker_sweep(&s->task);
 }
 
 void lb_announce_speaker_hand_over(struct lb_announce_speaker *s)
 {
 	lb_announce_child_kill(&s->child);
+	s->is_restarted = false;
 }
 
 /* NULL: s->task.err says why. */
@@ -56,15 +57,30 @@ static char *speaker_print(struct lb_announce_speaker *s)
 	return s->task.err ? NULL : LB_TAKE_PTR(text);
 }
 
+static bool speaker_is_due(const struct lb_announce_speaker *s, const char *text)
+{
+	const struct lb_announce_child *c = &s->child;
+	const uint64_t now_ms = lb_clock_ms();
+
+	if (!c->pid)
+		return !*c->failure || now_ms >= c->changed_ms + RESTART_MS;
+	return strcmp(text, s->text) != 0 && now_ms >= s->started_ms + YOUNG_MS &&
+	       now_ms >= c->changed_ms + c->method->reload_ms;
+}
+
 static void speaker_apply(struct lb_announce_speaker *s, char **text)
 {
-	const uint64_t now_ms = lb_clock_ms();
 	struct lb_announce_child *c = &s->child;
 
-	if (c->pid ? !strcmp(*text, s->text) || now_ms < s->started_ms + YOUNG_MS ||
-			     now_ms < c->changed_ms + c->method->reload_ms
-		   : *c->failure && now_ms < c->changed_ms + RESTART_MS)
-		return;
+	/* The next program takes over as that of the next pod would, so no address moves. */
+	if (c->pid && c->method->needs_restart && c->method->needs_restart(s->text, *text)) {
+		lb_announce_child_kill(c);
+		s->task.inherits = s->is_restarted = true;
+		free(*text);
+		*text = speaker_print(s);
+		if (!*text)
+			return;
+	}
 	s->task.err = lb_text_file_replace(c->method->file, *text, 0644);
 	if (s->task.err)
 		return;
@@ -74,11 +90,10 @@ static void speaker_apply(struct lb_announce_speaker *s, char **text)
 		lb_announce_child_reload(c);
 		return;
 	}
-	/* The new program may use other interfaces. It puts the addresses back at once. */
-	if (s->task.inherits)
-		speaker_sweep(&s->task);
+	/* A killed program leaves its addresses. One that inherits them puts them back at once. */
+	speaker_sweep(&s->task);
 	s->task.inherits = false;
-	s->started_ms = now_ms;
+	s->started_ms = lb_clock_ms();
 	lb_announce_child_start(c);
 }
 
@@ -93,11 +108,11 @@ void lb_announce_speaker_run(struct lb_announce_speaker *s)
 	t->trouble[0] = '\0';
 	lb_announce_task_read(t);
 	text = speaker_print(s);
-	if (text)
+	if (text && speaker_is_due(s, text))
 		speaker_apply(s, &text);
 	if (t->err)
 		lb_announce_complain(t, "cannot make %s: %s", c->method->file, strerror(-t->err));
-	if (!c->pid || lb_clock_ms() < s->started_ms + YOUNG_MS) {
+	if (!c->pid || (lb_clock_ms() < s->started_ms + YOUNG_MS && !s->is_restarted)) {
 		lb_announce_complain(t, "%s", *c->failure ? c->failure : "it is starting");
 		return;
 	}

@@ -9,6 +9,7 @@ struct lb_announce_speaker {
 	struct lb_announce_task task;
 	struct lb_announce_child child;
 	char *text;          /* the file that the child has read; NULL: none */
+	bool is_restarted;   /* in place of a reload, so the pod stays ready */
 	uint64_t started_ms; /* of the child */
 };
 

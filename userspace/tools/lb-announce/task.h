@@ -13,7 +13,7 @@ struct lb_announce_task {
 	const struct lb_announce_options *options;
 	struct lb_addr *addresses; /* sorted, and each once */
 	size_t count;
-	bool inherits; /* the program of another pod has announced them until a moment ago */
+	bool inherits; /* a program that was killed has announced them until a moment ago */
 	int err;       /* -errno: the addresses or the file are incomplete */
 	char trouble[LB_ANNOUNCE_TROUBLE_MAX]; /* why some are not announced; "": all are */
 };

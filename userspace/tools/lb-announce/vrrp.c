@@ -142,8 +142,9 @@ static uint32_t vrrp_priority(const struct printer *p, const struct lb_addr *add
 }
 
 /*
- * With nopreempt, a node that returns does not take an address back. The comments have the indexes
- * of the interfaces, because keepalived needs a reload when one is created anew.
+ * With nopreempt, a node that returns does not take an address back. The first comment has the
+ * number. The others have the indexes of the interfaces, because keepalived needs a reload when one
+ * is created anew.
  */
 static void vrrp_print_instance(const struct printer *p, const struct lb_addr *addr,
 				uint32_t number)
@@ -152,7 +153,7 @@ static void vrrp_print_instance(const struct printer *p, const struct lb_addr *a
 	const char *host = LB_ANNOUNCE_HOST(addr);
 
 	fprintf(p->to,
-		"vrrp_instance %s {\n"
+		"vrrp_instance %s { # %u\n"
 		"    interface %s # %u\n"
 		"    mcast_dst_ip %s%u\n"
 		"    virtual_router_id %u\n"
@@ -163,7 +164,7 @@ static void vrrp_print_instance(const struct printer *p, const struct lb_addr *a
 		"        %s dev %s # %u\n"
 		"    }\n"
 		"}\n",
-		host, p->voice.name, p->voice.ifindex,
+		host, number, p->voice.name, p->voice.ifindex,
 		addr->sa.sa_family == AF_INET ? "224.0.0." : "ff02::4747:",
 		FIRST_GROUP + number / LB_ANNOUNCING_GROUP_IDS,
 		1 + number % LB_ANNOUNCING_GROUP_IDS, priority,
@@ -215,6 +216,24 @@ static void vrrp_print(struct lb_announce_task *t, FILE *to)
 	free(p.own);
 }
 
+/*
+ * Whether an address has got another number. At a reload, keepalived matches instances by their
+ * ids. It may add the address for its new instance, and then delete it for the old one
+ * (clear_diff_vrrp()). The master would never notice.
+ */
+static bool vrrp_is_renumbered(const char *before, const char *after)
+{
+	const char *end = before + strlen(before);
+
+	for (const char *line = after; (line = strstr(line, "vrrp_instance ")); line++) {
+		const char *old = memmem(before, end - before, line, strcspn(line, "#"));
+
+		if (old && strncmp(old, line, strcspn(line, "\n") + 1))
+			return true;
+	}
+	return false;
+}
+
 const struct lb_announce_method lb_announce_vrrp = {
 	.file = "keepalived.conf",
 	.command =
@@ -224,4 +243,5 @@ const struct lb_announce_method lb_announce_vrrp = {
 	.litter = (const char *const[]){"keepalived.pid", "vrrp.pid", NULL},
 	.reload_ms = RELOAD_MS,
 	.print = vrrp_print,
+	.needs_restart = vrrp_is_renumbered,
 };
