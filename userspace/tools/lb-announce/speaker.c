@@ -57,6 +57,14 @@ static char *speaker_print(struct lb_announce_speaker *s)
 	return s->task.err ? NULL : LB_TAKE_PTR(text);
 }
 
+static bool speaker_needs_restart(const struct lb_announce_speaker *s, const char *text)
+{
+	const struct lb_announce_child *c = &s->child;
+
+	return c->pid && c->method->needs_restart && c->method->needs_restart(s->text, text);
+}
+
+/* A restart cannot wait: while nodes have different ids, they take each other's addresses. */
 static bool speaker_is_due(const struct lb_announce_speaker *s, const char *text)
 {
 	const struct lb_announce_child *c = &s->child;
@@ -64,16 +72,18 @@ static bool speaker_is_due(const struct lb_announce_speaker *s, const char *text
 
 	if (!c->pid)
 		return !*c->failure || now_ms >= c->changed_ms + RESTART_MS;
-	return strcmp(text, s->text) != 0 && now_ms >= s->started_ms + YOUNG_MS &&
-	       now_ms >= c->changed_ms + c->method->reload_ms;
+	if (!strcmp(text, s->text))
+		return false;
+	return speaker_needs_restart(s, text) || (now_ms >= s->started_ms + YOUNG_MS &&
+						  now_ms >= c->changed_ms + c->method->reload_ms);
 }
 
 static void speaker_apply(struct lb_announce_speaker *s, char **text)
 {
 	struct lb_announce_child *c = &s->child;
 
-	/* The next program takes over as that of the next pod would, so no address moves. */
-	if (c->pid && c->method->needs_restart && c->method->needs_restart(s->text, *text)) {
+	/* As in a rolling update, the new program keeps the addresses that this node has. */
+	if (speaker_needs_restart(s, *text)) {
 		lb_announce_child_kill(c);
 		s->task.inherits = s->is_restarted = true;
 		free(*text);
