@@ -217,7 +217,8 @@ def test_a_program_of_the_node_cannot_answer_at_the_pool_after_a_crash(kube):
     kube.wait_served("a", address, 53, "UDP")
 
 
-def test_a_program_of_the_node_cannot_answer_a_client_that_has_got_a_syn_cookie(kube):
+@pytest.mark.parametrize("family", [4, 6])
+def test_a_program_of_the_node_cannot_answer_a_client_that_has_got_a_syn_cookie(kube, family):
     """That program also has a socket like the daemon's hidden ones."""
     node = kube.node()
     setting = "net.ipv4.tcp_syncookies"
@@ -227,7 +228,7 @@ def test_a_program_of_the_node_cannot_answer_a_client_that_has_got_a_syn_cookie(
     kube.stack.callback(node.net.ip, LB, "addr del 240.0.0.1/32 dev lo")
     kube.keep(node.listen("240.0.0.1", 4745, uid=STRANGER))
     node.start("--pool", POOL, "--listen-port", 4745)
-    address = kube.service("web", [53]).address()
+    address = kube.service("web", [53], families=(family,)).address(family)
     kube.wait_served("a", address, 53)
     named = kube.keep(node.listen(address, 53, uid=STRANGER))
 
