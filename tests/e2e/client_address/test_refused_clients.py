@@ -11,11 +11,12 @@ import pytest
 from lbtest import clients
 from lbtest.backends import Backend, wait_status
 from lbtest.daemon import ACCEPTED
-from lbtest.grafting import endpoint, sysctls
+from lbtest.grafting import endpoint
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB_ADDR
 from lbtest.process import wait_until
 from lbtest.source_client import LISTEN, PORT, connect, kept_rule, seen_as, tell
 from lbtest.source_client import net  # fixture
+from lbtest.udp_wire import every_icmp_error
 
 PASSIVE = {"failures": 3, "window_ms": 60000, "eject_ms": 60000}
 BACKENDS = [endpoint(BACKEND_ADDR[4], PORT + i) for i in range(2)]
@@ -28,7 +29,7 @@ def ban(net, how):
     with contextlib.ExitStack() as stack:
         for addr in BANNED:
             stack.enter_context(clients.address(net, CLIENT, addr))
-        stack.enter_context(sysctls(net, [(BACKEND, "net.ipv4.icmp_ratemask", 0)]))
+        stack.enter_context(every_icmp_error(net, BACKEND))
         stack.enter_context(net.nft(BACKEND, "chain c { type filter hook input priority 0; "
                                              f"ip saddr {{ {', '.join(BANNED)} }} {how}; }}"))
         yield

@@ -138,7 +138,7 @@ def far_host(net, side, mtu):
 def every_icmp_error(net, side):
     """A context in which <side> does not limit its ICMP errors to a few in a second."""
     return sysctls(net, [(side, "net.ipv4.icmp_ratemask", 0),
-                         (side, "net.ipv6.icmp.ratelimit", 0)])
+                         (side, "net.ipv6.icmp.ratemask", 0)])
 
 
 def send_as(client, addr, data):

@@ -9,11 +9,10 @@ import struct
 import pytest
 
 from lbtest.backends import Backend
-from lbtest.grafting import sysctls
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT
 from lbtest.process import wait_until
 from lbtest.udp import BACK, RELAY, WAIT, silent, unique
-from lbtest.udp_wire import Stream, crowd, member
+from lbtest.udp_wire import Stream, crowd, every_icmp_error, member
 
 CHECK = {"interval_ms": 50, "timeout_ms": 2000, "fall": 1, "rise": 1, "initial": "unknown"}
 # Checks do not depend on the forwarding path.
@@ -181,8 +180,7 @@ HOUR = 3600000
 @pytest.fixture
 def every_error(udp):
     """The backends' host reports each datagram to a closed port."""
-    udp.enter(sysctls(udp.net, [(BACKEND, "net.ipv4.icmp_ratemask", 0),
-                                (BACKEND, "net.ipv6.icmp.ratelimit", 0)]))
+    udp.enter(every_icmp_error(udp.net, BACKEND))
 
 
 @both_families
