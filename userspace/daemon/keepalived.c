@@ -183,6 +183,7 @@ static void keepalived_print_scripts(const struct printer *p)
 
 static size_t keepalived_step(const struct printer *p)
 {
+	/* NOLINTNEXTLINE(clang-analyzer-core.DivideZero): a valid file has at least two members */
 	return MIN(STEP_MAX, STEPS_MAX / (p->cluster->members_count - 1));
 }
 
