@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 """Addresses from a pool: which Service gets them, and what lb-kube sets up on the node."""
 import contextlib
+import signal
 import socket
 
 import pytest
@@ -209,8 +210,15 @@ def test_a_daemon_that_has_crashed_starts_with_the_newest_endpoints(kube):
     node.daemon.crash()
     web.set_pods("b")
     wait_equal(lambda: node.backends("default.web.tcp80"), [f"{PODS['b'][4]}:8000"])
-    node.daemon.start()
-    assert kube.served(web.address()) == "b"
+    wait(lambda: ". tcp . 80" not in node.run("nft", "list ruleset").stdout, "the port is closed")
+    node.process.signal(signal.SIGSTOP)  # it would reload the daemon
+    try:
+        node.daemon.start()
+        backends = node.daemon.ctl("backends")["backends"]
+    finally:
+        node.process.signal(signal.SIGCONT)
+    assert [b["address"] for b in backends if b["rule"] != "lb-kube"] == [f"{PODS['b'][4]}:8000"]
+    kube.wait_served("b", web.address())
 
 
 @pytest.mark.parametrize("until", ["closed", pytest.param("gone", marks=pytest.mark.long)])
