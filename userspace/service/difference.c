@@ -360,6 +360,7 @@ static void difference_walk_sni_route(struct walk *w, const struct lb_rule_confi
 	difference_walk_key(w, conditions, path, was, is);
 	difference_walk_key(w, lb_schema_find(&lb_schema_route, "refuse"), path, was, is);
 	w->by_order = difference_is_by_order(&after);
+	/* NOLINTNEXTLINE(clang-analyzer-core.NullDereference): <was> is an entry of an array */
 	difference_walk_backends(w, backends, (struct list){was->backends, was->backends_count},
 				 (struct list){is->backends, is->backends_count});
 	/* Otherwise the rule's report says it all. */
@@ -549,7 +550,7 @@ static void difference_walk_rules(struct walk *w)
 
 		if (was && was->retired)
 			difference_report_kin(w, LB_DIFFERENCE_RETURNED, is->name, was->name, "");
-		else if (lb_outline_is_renamed(is))
+		else if (was && lb_outline_is_renamed(is))
 			difference_report_kin(w, LB_DIFFERENCE_RENAMED, is->name, was->name, "");
 		if (!is->of && !was)
 			difference_report_added(w, is->config);
@@ -616,7 +617,7 @@ void lb_difference_print(const struct lb_difference *d, FILE *out)
 			d->udp ? "conversations" : "flows", (double)d->drain_ms / 1000);
 	else if (d->kind == LB_DIFFERENCE_RENAMED)
 		fprintf(out, "renamed from %s", d->was);
-	else if (d->kind == LB_DIFFERENCE_RETURNED && strcmp(d->was, d->rule) != 0)
+	else if (d->kind == LB_DIFFERENCE_RETURNED && d->rule && strcmp(d->was, d->rule) != 0)
 		fprintf(out, "added again, with the flows and the state of %s", d->was);
 	else if (d->kind == LB_DIFFERENCE_RETURNED)
 		fputs("added again, with its flows and its state", out);

@@ -229,6 +229,7 @@ static int policy_try(SSL_CTX **ret, const struct trial *t)
 	int err;
 
 	lb_tls_cache_id_add_number(&id, !t->clients);
+	/* NOLINTNEXTLINE(clang-analyzer-core.NullDereference): each trial has a policy */
 	lb_tls_cache_id_add_number(&id, t->policy->min_version);
 	lb_tls_cache_id_add_number(&id, t->policy->max_version);
 	lb_tls_cache_id_add_text(&id, t->policy->ciphers);

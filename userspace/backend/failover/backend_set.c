@@ -814,6 +814,7 @@ static int backend_set_item_new(struct lb_backend_set *r, const struct lb_backen
 	if (err)
 		return err;
 	if (lb_server_addr_parse(config->addr, &p->numeric.addr) &&
+	    /* NOLINTNEXTLINE(clang-analyzer-core.NullDereference): a twin is one of <old> */
 	    !(p->twin && backend_set_is_answer_good(&old->config->resolve, &r->config->resolve)))
 		err = backend_set_look_up(p);
 	if (!err)
@@ -824,6 +825,7 @@ static int backend_set_item_new(struct lb_backend_set *r, const struct lb_backen
 static bool backend_set_is_numeric(const struct lb_backend_set *r)
 {
 	for (uint32_t i = 0; i < r->count; i++)
+		/* NOLINTNEXTLINE(clang-analyzer-core.NullDereference): only made items count */
 		if (!r->items[i]->numeric.addr.sa.sa_family ||
 		    backend_set_names_interface(r->items[i]))
 			return false;
