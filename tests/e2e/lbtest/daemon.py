@@ -28,7 +28,7 @@ _STOPPED = re.compile(r"stopped after [\d.]+ s: of (\d+) flows? (\d+) ended by \
                       r"(?:(\d+) \w+ idle and closed, )?(\d+) \w+ cut.*")
 _numbers = itertools.count()
 # On a busy machine a start can take more than ten seconds.
-_START_SECONDS = 60
+START_SECONDS = 60
 
 
 # Timeouts for a network that loses packets: a connect may need several SYNs, 1, 2 and 4 s apart. A
@@ -114,7 +114,7 @@ class Daemon:
         Daemon.live.append(self)
         return self
 
-    def start(self, seconds=_START_SECONDS):
+    def start(self, seconds=START_SECONDS):
         self.spawn()
         try:
             self.wait_ready(seconds)
@@ -126,7 +126,7 @@ class Daemon:
         self.rss = machine.process_rss(self.pid)
         return self
 
-    def wait_ready(self, seconds=_START_SECONDS):
+    def wait_ready(self, seconds=START_SECONDS):
         def ready():
             assert self.process.alive(), \
                 f"ended with {self.process.popen.returncode} before ready:\n{self.log}"

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from lbtest.nat import LISTEN, TO, addr, ask, echoes, leased, names, nat_rule, serve
+from lbtest.daemon import START_SECONDS
+from lbtest.nat import LISTEN, TO, addr, ask, ask_one, echoes, leased, names, nat_rule, serve
 from lbtest.net import CLIENT, LB, LB_ADDR
 from lbtest.process import wait_until
 
@@ -62,7 +63,7 @@ def test_clients_are_served_while_the_programs_load(net, daemon, serve, limit):
     held = {line for t in threads(d.pid, "worker")
             for line in (t / "status").read_text().splitlines() if line.startswith("CapPrm")}
     # A rule with a limit waits, because flows of an earlier daemon may count towards it.
-    assert names(ask(net, to=(LB_ADDR[4], LISTEN + 1))) == ["0"]
+    assert net.call(CLIENT, ask_one, "", (LB_ADDR[4], LISTEN + 1), START_SECONDS).who == "0"
     assert "graft is in service" in d.log
     d.wait_ready()
     assert [(f["carrier"], f["why"]) for f in d.wait_flows(1, rule="r")] == [("relay", "changing")]
