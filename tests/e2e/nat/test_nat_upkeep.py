@@ -39,6 +39,14 @@ def start(leased, count=1, **keys):
     return leased(rule, lease_ms=int(1000 * LEASE))
 
 
+def wait_leases_are_safe(d):
+    """
+    Waits for a periodic check of the host (CHECK_MAX_MS). Only leases that are older than the last
+    one are given back, which is also needed if a check sees a harmless change before its report.
+    """
+    wait_followed(d.pid, 1.1)
+
+
 def paths(net, d, count):
     skip = len(d.flows())
     ask(net, count)
@@ -146,6 +154,7 @@ def test_the_ban_of_a_stranger_ends_no_lease(net, leased, serve, change):
     with net.nft(LB, FIREWALL):
         nft(net, "add element inet l4e bans { 198.51.100.1 }")
         d = start(leased)
+        wait_leases_are_safe(d)
         before = handshakes(net)
         nft(net, change)
         wait_followed(d.pid)
@@ -163,6 +172,7 @@ def test_a_list_of_thousands_of_strangers_ends_no_lease(net, leased, serve, tmp_
         nft(net, f"add set inet l4e listed {{ type ipv4_addr; {flags} }}; "
                  "add rule inet l4e in ip saddr @listed drop")
         d = start(leased)
+        wait_leases_are_safe(d)
         before = handshakes(net)
         run(*net.inside(LB), "nft", "-f", str(tmp_path / "list"))
         wait_followed(d.pid)
@@ -179,7 +189,7 @@ def test_rules_that_are_written_anew_give_the_leases_back(net, leased, serve):
     serve(0)
     with net.nft(LB, FIREWALL):
         d = start(leased)
-        time.sleep(LEASE)  # a lease counts as safe when a check has followed it
+        wait_leases_are_safe(d)
         before = handshakes(net)
         for stranger in ("1.2.3.4", "203.0.113.1"):
             nft(net, "flush chain inet l4e in")
@@ -201,7 +211,7 @@ def test_a_ban_holds_although_the_other_rules_come_back(net, leased, serve, ban)
     with net.nft(LB, FIREWALL):
         d = leased(nat_rule([addr()], retries=0, timeouts={"connect_ms": 200}), lease_ms=3600000)
         assert paths(net, d, 1) == {("nat", "none")}
-        time.sleep(1.1)  # a lease counts as safe when a check has followed it
+        wait_leases_are_safe(d)
         for step in ("flush chain inet l4e in", ban, IN):
             nft(net, step)
             wait_followed(d.pid)
@@ -231,7 +241,7 @@ def test_a_series_of_bans_ends_no_lease(net, leased, serve, other):
     serve(0)
     with net.nft(LB, "chain in { type filter hook input priority 0; }"):
         d = leased(nat_rule([addr()]), nat_rule(other, "other", LISTEN + 1))
-        time.sleep(1.6)
+        wait_leases_are_safe(d)
         # One process is fast enough to change the rules while the daemon reads them.
         run(*net.inside(LB), "sh", "-ec",
             "seq -f 'insert rule inet l4e in ip saddr 9.9.9.%g drop' 100 | nft -i")
