@@ -14,6 +14,7 @@
 
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "sandbox.h"
 #include "tcp/sockets/carrier.h"
 #include "tcp/sockets/urgent.h"
 
@@ -77,7 +78,19 @@ static void run(bool (*until)(struct fixture *f))
 	assert_true(fx.turns <= TURNS_MAX);
 }
 
-static int setup(void **state)
+static void connect_unix(int ends[2])
+{
+	assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, ends), 0);
+}
+
+static void connect_tcp(int ends[2])
+{
+	sandbox_connect(1 << 16, &ends[0], &ends[1]);
+	for (unsigned int i = 0; i < 2; i++)
+		assert_int_equal(fcntl(ends[i], F_SETFL, O_NONBLOCK), 0);
+}
+
+static int setup_with(void (*connect_ends)(int ends[2]))
 {
 	int sv[2];
 
@@ -89,7 +102,7 @@ static int setup(void **state)
 	lb_carrier_init(&fx.pair, &fx.env, LB_ACCELERATION_AUTO);
 	fx.pair.end = on_end;
 	for (unsigned int i = 0; i < 2; i++) {
-		assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, sv), 0);
+		connect_ends(sv);
 		fx.peer[i] = sv[0];
 		assert_int_equal(lb_watch_add(fx.env.loop, &fx.pair.leg[i].watch, sv[1],
 					      LB_LEG_EVENTS, on_leg),
@@ -97,6 +110,17 @@ static int setup(void **state)
 	}
 	lb_carrier_begin(&fx.pair);
 	return 0;
+}
+
+static int setup(void **state)
+{
+	return setup_with(connect_unix);
+}
+
+/* Unix sockets have urgent data only with CONFIG_AF_UNIX_OOB. */
+static int setup_tcp(void **state)
+{
+	return setup_with(connect_tcp);
 }
 
 static int teardown(void **state)
@@ -509,19 +533,23 @@ static void a_sink_that_does_not_read_keeps_no_position_in_the_queue(void **stat
 	run(pump_stream);
 }
 
+static void wait_for_urgent_byte(int fd)
+{
+	assert_int_equal(poll(&(struct pollfd){fd, POLLPRI}, 1, 10000), 1);
+}
+
 /* tcp_poll() may see a byte that is just arriving, and miss that it is urgent. */
 static void after_one_urgent_byte_the_next_needs_no_event_of_its_own(void **state)
 {
 	static const uint32_t events[] = {EPOLLIN | EPOLLPRI, EPOLLIN};
 	char byte;
 
+	lb_urgent_keep(fx.pair.leg[0].watch.fd);
 	for (size_t i = 0; i < LB_ARRAY_SIZE(events); i++) {
-		if (send(fx.peer[0], "!", 1, MSG_OOB) < 0 && errno == EOPNOTSUPP) {
-			print_message("this kernel's unix sockets have no urgent data\n");
-			skip();
-		}
-		lb_urgent_keep(fx.pair.leg[0].watch.fd);
+		assert_int_equal(send(fx.peer[0], "!", 1, MSG_OOB), 1);
+		wait_for_urgent_byte(fx.pair.leg[0].watch.fd);
 		fx.pair.carrier->event(&fx.pair, 0, events[i]);
+		wait_for_urgent_byte(fx.peer[1]);
 		assert_int_equal(recv(fx.peer[1], &byte, 1, MSG_OOB), 1);
 		assert_int_equal(byte, '!');
 	}
@@ -543,7 +571,9 @@ int main(void)
 		TEST(a_half_close_crosses_and_the_answer_still_comes_back),
 		TEST(bytes_in_front_of_an_end_arrive_before_it),
 		TEST(a_sink_that_fails_ends_the_pair_without_a_clean_close),
-		TEST(after_one_urgent_byte_the_next_needs_no_event_of_its_own),
+		cmocka_unit_test_setup_teardown(
+			after_one_urgent_byte_the_next_needs_no_event_of_its_own, setup_tcp,
+			teardown),
 		TEST(no_kernel_help_is_the_stated_reason),
 		TEST(a_limit_slows_the_stream_down_and_changes_no_byte),
 		TEST(both_buckets_are_charged_with_what_moved),
