@@ -325,7 +325,7 @@ def test_kernel(kernel: Kernel, options: argparse.Namespace) -> list[int]:
 def commands_for(options: argparse.Namespace) -> list[str]:
     def e2e(default: str) -> str:
         return f"scripts/test --e2e --built -k '{options.k or default}'"
-    programs = "scripts/test --unit --bpf --built"
+    programs = "vmtest/deliver-at-once scripts/test --unit --bpf --built"
     files = "-o 'python_files=test_xdp*.py'"
     xdp = [f"LB_DRIVER=virtio_net {e2e(XDP)} -- -vv -m 'not long' {files}",
            *([] if options.k else [f"{e2e(XDP_HOSTS)} -- -vv {files}"])]
@@ -333,7 +333,7 @@ def commands_for(options: argparse.Namespace) -> list[str]:
         listed = int(os.environ.get("LB_LISTED_SKIPS") == "1")
         # A case that is skipped, or no longer found, fails.
         all_pass = f'1; END {{ exit $0 != "{len(SHORT)} passed, 0 failed, 0 skipped" }}'
-        return [f"LB_LISTED_SKIPS={listed} LB_HISTORIES=400 LB_CASES=1000 "
+        return [f"LB_LISTED_SKIPS={listed} LB_HISTORIES=400 LB_CASES=1000 vmtest/deliver-at-once "
                 f"scripts/test --bpf --built -k 'not ({' or '.join(RELOADING)})'",
                 f"scripts/test --e2e --built -k '{' or '.join(SHORT)}' -- "
                 f"-o 'python_files={SHORT_FILES}' | awk '{all_pass}'"]

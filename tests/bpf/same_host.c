@@ -83,12 +83,14 @@ static uint64_t seen(const struct ends *e, enum lb_same_host_counter which)
 	return lb_same_host_count(h, which) - e->counts[which];
 }
 
+/* Returns when the reset has ended both sockets. */
 static void ends_close(struct ends *e)
 {
 	const struct linger reset = {.l_onoff = 1};
 
 	setsockopt(e->client, SOL_SOCKET, SO_LINGER, &reset, sizeof(reset));
 	close(e->client);
+	assert_int_equal(poll(&(struct pollfd){.fd = e->server}, 1, 10000), 1);
 	close(e->server);
 }
 
@@ -98,7 +100,7 @@ static uint64_t bytes_by_tcp(int fd)
 	socklen_t len = sizeof(info);
 
 	assert_int_equal(getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &len), 0);
-	return info.tcpi_bytes_sent;
+	return info.tcpi_bytes_sent - info.tcpi_bytes_retrans;
 }
 
 static void assert_answered(const struct ends *e)
