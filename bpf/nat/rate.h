@@ -52,10 +52,13 @@ static __always_inline bool nat_has_tokens(const struct lb_rate *r, __u64 full_n
 
 /*
  * Takes a token from the bucket <full_ns>. Returns 0, or the time of the next token. After a change
- * of the rate a bucket may lack more tokens than it can hold: then it is empty.
+ * of the rate a bucket may lack more tokens than it can hold: then it is empty. Not static: the
+ * verifier checks it once.
  */
-static __always_inline __u64 nat_take(const struct lb_rate *r, __u64 *full_ns, __u64 now)
+__noinline __u64 nat_take(const struct lb_rate *r, __u64 *full_ns, __u64 now)
 {
+	if (!r || !full_ns)
+		return now;
 	for (int i = 0; i < NAT_TAKES && r->token_ns; i++) {
 		__u64 old = *(volatile __u64 *)full_ns, next = lb_rate_next_ns(r, old, now);
 

@@ -39,15 +39,16 @@ static long nat_visit_client(struct bpf_map *map, const struct lb_nat_client_key
 	return 0;
 }
 
-/* The bucket is not full before <ns>. */
-static __always_inline void nat_spend(__u64 *full_ns, __u64 ns)
+/* The bucket is not full before <ns>. Not static: the verifier checks it once. */
+__noinline int nat_spend(__u64 *full_ns, __u64 ns)
 {
-	for (int i = 0; i < NAT_TAKES; i++) {
+	for (int i = 0; full_ns && i < NAT_TAKES; i++) {
 		__u64 old = *(volatile __u64 *)full_ns;
 
 		if (old >= ns || __sync_val_compare_and_swap(full_ns, old, ns) == old)
-			return;
+			break;
 	}
+	return 0;
 }
 
 /* A token that another CPU takes between this test and the deletion is not counted. */

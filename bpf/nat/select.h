@@ -10,6 +10,7 @@
 
 #define NAT_NO_ENTRY   0xffffffffu /* no table has that many */
 #define NAT_NO_BACKEND LB_NAT_BACKENDS_MAX
+#define NAT_TRY_AGAIN  (NAT_NO_BACKEND + 1)
 
 #define NAT_PICKS 8 /* backends that are looked at for one connection */
 /* Incomplete handshakes may have one of so many parts of a backend's limit, rounded up. */
@@ -111,7 +112,6 @@ struct nat_search {
 	__u32 turn;
 	__u32 best; /* a backend; LB_NAT_BACKENDS_MAX: none yet */
 	__u32 best_load, best_weight;
-	__u32 taken; /* the backend that counts the connection; LB_NAT_BACKENDS_MAX: none yet */
 };
 
 /* Takes pick <at> if it has room, and fewer connections for its weight than the best so far. */
@@ -196,29 +196,6 @@ static __always_inline __u32 nat_next(struct nat_search *s, __u32 attempt)
 	}
 }
 
-static __always_inline bool nat_try(struct nat_search *s, __u32 attempt)
-{
-	__u32 pick = nat_next(s, attempt);
-	struct lb_nat_backend *b = nat_backend_of(pick);
-
-	if (!b || nat_was_tried(s->side, pick) || !nat_take_slot(b, 0))
-		return false;
-	s->taken = pick;
-	return true;
-}
-
-static long nat_try_next(__u32 n, void *ctx)
-{
-	struct nat_search *s = ctx;
-
-	if (nat_try(s, n))
-		return 1;
-	/* These searches have looked at all backends. */
-	if (s->rule->method == LB_NAT_BY_LOAD || s->rule->method == LB_NAT_BY_ORDER)
-		return s->best == LB_NAT_BACKENDS_MAX;
-	return s->rule->method == LB_NAT_BY_CLIENT && n + 1 >= LB_NAT_HASH_ATTEMPTS;
-}
-
 /*
  * Makes the verifier forget where a number on the stack has come from. When it traces an index back
  * to an argument of a global function, it tracks all registers exactly, even dead ones. Linux 6.18
@@ -230,31 +207,53 @@ static __always_inline void nat_hide_origin(__u64 *number)
 }
 
 /*
- * Selects the next backend of <rule> as balance/select.c does, and counts the connection there.
- * <entry> is that of a flow that has tried others, or NAT_NO_ENTRY. LB_NAT_BACKENDS_MAX: no backend
- * can take it.
- *
- * Not static, so that the verifier checks it once. The verifier of 6.1 refuses a C loop here: clang
- * lets its last instruction run on into its first one, and only a jump may lead back there.
+ * One attempt of nat_pick(), with the same results, or NAT_TRY_AGAIN. Not static: the verifier
+ * checks it once, not for each attempt.
  */
-__noinline __u32 nat_pick(__u32 rule, __u64 client, __u32 entry)
+__noinline __u32 nat_try(__u32 rule, __u64 client, __u32 entry, __u32 attempt)
 {
-	struct nat_search s = {.rule = nat_rule_of(rule),
-			       .side = nat_side_of(entry),
-			       .client = client,
-			       .taken = LB_NAT_BACKENDS_MAX};
+	struct nat_search s = {
+		.rule = nat_rule_of(rule), .side = nat_side_of(entry), .client = client};
+	struct lb_nat_backend *b;
 	__u64 picks;
+	__u32 pick;
 
 	if (!s.rule)
-		return LB_NAT_BACKENDS_MAX;
+		return NAT_NO_BACKEND;
 	nat_hide_origin(&s.client);
 	picks = *(volatile __u64 *)&s.rule->picks;
 	s.first = (__u32)picks;
 	s.count = picks >> 32;
-	/* The first try is in the loop, too: else this takes stack that nat_move() needs. */
-	if (s.count)
-		bpf_loop(NAT_PICKS, nat_try_next, &s, 0);
-	return s.taken;
+	if (!s.count)
+		return NAT_NO_BACKEND;
+	pick = nat_next(&s, attempt);
+	b = nat_backend_of(pick);
+	if (b && !nat_was_tried(s.side, pick) && nat_take_slot(b, 0))
+		return pick;
+	/* These searches have looked at all backends. */
+	if (s.rule->method == LB_NAT_BY_LOAD || s.rule->method == LB_NAT_BY_ORDER)
+		return s.best == NAT_NO_BACKEND ? NAT_NO_BACKEND : NAT_TRY_AGAIN;
+	if (s.rule->method == LB_NAT_BY_CLIENT && attempt + 1 >= LB_NAT_HASH_ATTEMPTS)
+		return NAT_NO_BACKEND;
+	return NAT_TRY_AGAIN;
+}
+
+/*
+ * Selects the next backend of <rule> as balance/select.c does, and counts the connection there.
+ * <entry> is that of a flow that has tried others, or NAT_NO_ENTRY. NAT_NO_BACKEND: no backend can
+ * take it. Not static: the verifier checks it once.
+ */
+__noinline __u32 nat_pick(__u32 rule, __u64 client, __u32 entry)
+{
+	/* The verifier of 6.1 refuses a loop whose last instruction runs on into its first one. */
+#pragma unroll
+	for (__u32 attempt = 0; attempt < NAT_PICKS; attempt++) {
+		__u32 backend = nat_try(rule, client, entry, attempt);
+
+		if (backend != NAT_TRY_AGAIN)
+			return backend;
+	}
+	return NAT_NO_BACKEND;
 }
 
 #endif

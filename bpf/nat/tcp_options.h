@@ -98,6 +98,14 @@ static __always_inline void nat_change_mss(struct nat_walk *w, __u32 at)
 	w->opt[(at + 3) & 63] = (__u8)mss;
 }
 
+/* Not static: the verifier checks it once, not at each place of an option. */
+__noinline int nat_blank_option(__u8 (*opt)[64], __u32 at, __u32 len)
+{
+	for (__u32 i = 0; opt && i < OPT_MAX && i < len; i++)
+		(*opt)[(at + i) & 63] = OPT_NOP;
+	return 0;
+}
+
 static long nat_step_option(__u32 n, void *ctx)
 {
 	struct nat_walk *w = ctx;
@@ -117,9 +125,7 @@ static long nat_step_option(__u32 n, void *ctx)
 		return 1;
 	if (kind == OPT_MPTCP || kind == OPT_FAST_OPEN ||
 	    (kind < 32 && w->o->refused >> kind & 1)) {
-		for (__u32 i = 0; i < OPT_MAX; i++)
-			if (i < len)
-				w->opt[(at + i) & 63] = OPT_NOP;
+		nat_blank_option(&w->opt, at, len);
 	} else if (kind == OPT_MSS && len == 4) {
 		nat_change_mss(w, at);
 	} else if (kind == OPT_WSCALE && len == 3) {

@@ -29,6 +29,18 @@ def wakeups_in(pid, prefix, seconds):
     return count() - before
 
 
+def test_the_verifier_has_little_to_do_at_a_start(leased):
+    """Linux 6.1 to 7.3 take 110,000 to 160,000 steps. A loop in a loop can double that."""
+    d = leased(nat_rule([addr()]))
+    steps = {}
+    for path in Path(f"/proc/{d.pid}/fdinfo").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            steps.update(re.findall(r"^prog_id:\s+(\d+)$.*^verified_insns:\s+(\d+)$",
+                                    path.read_text(), re.M | re.S))
+    assert 10000 < sum(map(int, steps.values())) < 300000, steps
+    d.stop()
+
+
 def test_workers_sleep_without_flows_and_wake_up_for_the_next_one(net, leased, serve):
     serve(0)
     d = leased(nat_rule([addr()]))
