@@ -83,8 +83,10 @@ rule_row("redirect_away", f"iptables -t nat -I PREROUTING -s {P} -p tcp -j REDIR
 rule_row("redirect_to_the_listener", "iptables -t nat -I PREROUTING -p tcp --dport 80 -j REDIRECT "
          f"--to-port {PORT}", "A A", path="unseen", graft="unseen", port=80)
 rule_row("synproxy", f"iptables -t raw -I PREROUTING -s {P} -p tcp --syn -j CT --notrack; "
-         f"iptables -I INPUT -s {P} -p tcp -m conntrack --ctstate INVALID,UNTRACKED -j SYNPROXY "
-         "--sack-perm --timestamp --wscale 7 --mss 1460", "A A", path="route", graft="altered")
+         "nft 'table inet row { chain c { type filter hook input priority -1; "
+         f"ip saddr {P} meta l4proto tcp ct state invalid,untracked "
+         "synproxy mss 1460 wscale 7 timestamp sack-perm; }; }'",
+         "A A", path="route", graft="altered")
 rule_row("ipsec_required", f"ip xfrm policy add src {P} dst {OURS} dir in tmpl proto esp",
          "silence silence")
 rule_row("ipv6_accept", f"ip6tables -I rules -s {P6} -j ACCEPT", "A A A", family=6)
