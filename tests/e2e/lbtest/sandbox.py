@@ -13,7 +13,7 @@ import socket
 from pathlib import Path
 
 from . import machine
-from .daemon import LBCTL, PROGRAM
+from .daemon import LBCTL, PROGRAM, START_SECONDS
 from .net import BACKEND, LB, PREFIX
 from .process import BUILD, ROOT, run, wait_until
 
@@ -142,8 +142,8 @@ class Sandbox:
         process = self.net.start(side, f"background{len(self.background)}",
                                  self._command(text), self.folder)
         self.background.append(process)
-        wait_until(lambda: not process.alive() or re.search(
-            ready, process.stdout + process.stderr), 20, lambda: f"{text}\n{process.stderr}")
+        wait_until(lambda: not process.alive() or re.search(ready, process.stdout + process.stderr),
+                   START_SECONDS, lambda: f"{text}\n{process.stderr}")
         assert process.alive(), f"{text}: {process.popen.returncode}\n{process.stderr}"
         return process
 

@@ -15,7 +15,7 @@ import time
 import pytest
 
 from lbtest import lane as lanes, takeover
-from lbtest.daemon import NO_LEASE
+from lbtest.daemon import NO_LEASE, START_SECONDS
 from lbtest.nat import BACK, LISTEN, TO, addr, ask, echo, echoes, names, nat_rule, talk
 from lbtest.nat import by_clients, serve, start, successor  # fixtures
 from lbtest.net import CLIENT, CLIENT_ADDR, LB, LB_ADDR
@@ -115,13 +115,13 @@ def test_a_start_that_fails_at_its_last_step_cuts_no_flow(net, start, serve):
 
 
 @contextlib.contextmanager
-def clients_of_few_ports(net):
+def clients_of_few_ports(net, seconds=5):
     """Yields a list that grows by the outcome of each connection. Each port comes back often."""
     outcomes, over = [], threading.Event()
 
     def connect(port):
         with socket.socket() as s:
-            s.settimeout(5 * PATIENCE)
+            s.settimeout(seconds * PATIENCE)
             s.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             s.bind(("", port))
             s.connect(TO)
@@ -171,7 +171,7 @@ def test_clients_that_reuse_their_ports_are_served_during_a_restart(net, start, 
     d.crash()
     d.spawn()
     wait_until(lambda: "graft is in service" in d.log, 60, "it has the tables")
-    with clients_of_few_ports(net) as outcomes:
+    with clients_of_few_ports(net, START_SECONDS) as outcomes:
         d.wait_ready()
         wait_more(outcomes)
     assert "served" in outcomes and set(outcomes) <= {"served", "ConnectionRefusedError"}
