@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Decides who is served while the BPF programs load, which takes half a second or more. The workers
- * then relay these clients, and know nothing yet of the flows that an earlier daemon has left.
+ * Decides who is served while the BPF programs load, which may take a second. The workers then
+ * relay these clients, and know nothing yet of the flows that an earlier daemon has left.
  */
 #ifndef LB_DAEMON_EARLY_H
 #define LB_DAEMON_EARLY_H

@@ -3,6 +3,7 @@
 Makes a chosen call of the daemon fail, such as the 7th malloc(). The library preload/faults.c does
 so inside the daemon; this module controls it through shared memory.
 """
+import contextlib
 import errno
 import mmap
 import os
@@ -23,7 +24,7 @@ CALLS = {
 }
 # Calls that are only counted: call -> its number in faults.c
 _COUNTED = {"sendto": 7}
-_LINGER = 8  # its number in faults.c
+_LINGER, _GRAFT = 8, 9  # their numbers in faults.c
 # Calls that the library sees: a sanitizer replaces malloc() by its own.
 SEEN = [call for call in CALLS if not (SAN and call == "malloc")]
 
@@ -73,6 +74,10 @@ class Faults:
         """The next thread that sets SO_LINGER waits until disarm(), as if it had lost its CPU."""
         self._write(_LINGER, 1, 0)
 
+    def hold_at_graft(self):
+        """The thread that loads the program tc_graft waits until disarm()."""
+        self._write(_GRAFT, 1, 0)
+
     def disarm(self):
         """Ends the injection. Whether the call has failed."""
         fired = self.fired
@@ -94,3 +99,16 @@ class Faults:
     def blocks(self):
         """Heap blocks in use that were allocated since the program began."""
         return struct.unpack_from("q", self.memory, 16)[0]
+
+
+@contextlib.contextmanager
+def slow_start(d):
+    """Starts the daemon <d>. It cannot finish loading its programs before the block ends."""
+    faults, command = Faults(d.folder, d.name), d.command
+    faults.hold_at_graft()
+    d.command = [*faults.wrap, *command]
+    try:
+        yield d.spawn()
+    finally:
+        d.command = command
+        faults.disarm()

@@ -10,7 +10,7 @@
  *
  * If $LB_SLOW_THREAD names a thread, epoll_wait(2) gives it its events late.
  *
- * CALL_LINGER does not fail. The thread waits in it until the test lets it go on.
+ * CALL_LINGER and CALL_GRAFT do not fail. The thread waits in them until the test lets it go on.
  */
 #include <dlfcn.h>
 #include <errno.h>
@@ -42,6 +42,7 @@ enum call {
 	CALL_SETSOCKOPT,
 	CALL_SENDTO,
 	CALL_LINGER, /* setsockopt(SO_LINGER) */
+	CALL_GRAFT,  /* loading the program tc_graft */
 };
 
 struct control {
@@ -99,6 +100,13 @@ static bool fails(enum call call)
 	return true;
 }
 
+static void wait_if_held(enum call call)
+{
+	if (fails(call))
+		while (atomic_load(&control->call) == (int32_t)call)
+			usleep(1000);
+}
+
 int accept4(int fd, struct sockaddr *restrict addr, socklen_t *restrict len, int flags)
 {
 	return fails(CALL_ACCEPT4) ? -1 : real_accept4(fd, addr, len, flags);
@@ -132,17 +140,21 @@ ssize_t sendto(int fd, const void *data, size_t size, int flags, const struct so
 
 int setsockopt(int fd, int level, int name, const void *value, socklen_t len)
 {
-	if (level == SOL_SOCKET && name == SO_LINGER && fails(CALL_LINGER))
-		while (atomic_load(&control->call) == CALL_LINGER)
-			usleep(1000);
+	if (level == SOL_SOCKET && name == SO_LINGER)
+		wait_if_held(CALL_LINGER);
 	return fails(CALL_SETSOCKOPT) ? -1 : real_setsockopt(fd, level, name, value, len);
+}
+
+static bool loads(long command, const union bpf_attr *attr, const char *program)
+{
+	return command == BPF_PROG_LOAD && !strcmp(attr->prog_name, program);
 }
 
 static bool is_refused(long command, const union bpf_attr *attr)
 {
 	static const char why[] = "BPF program is too large. Processed 1000001 insn\n";
 
-	if (command != BPF_PROG_LOAD || !refused || strcmp(attr->prog_name, refused))
+	if (!refused || !loads(command, attr, refused))
 		return false;
 	if (attr->log_level && attr->log_size >= sizeof(why))
 		memcpy((void *)(uintptr_t)attr->log_buf, why, sizeof(why));
@@ -160,6 +172,8 @@ long syscall(long number, ...)
 	for (int i = 0; i < 6; i++)
 		a[i] = va_arg(args, long);
 	va_end(args);
+	if (number == SYS_bpf && loads(a[0], (const union bpf_attr *)a[1], "tc_graft"))
+		wait_if_held(CALL_GRAFT);
 	if (number == SYS_bpf &&
 	    (is_refused(a[0], (const union bpf_attr *)a[1]) || fails(CALL_BPF)))
 		return -1;

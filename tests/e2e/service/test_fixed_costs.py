@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from lbtest.daemon import START_SECONDS
+from lbtest.faults import slow_start
 from lbtest.nat import LISTEN, TO, addr, ask, ask_one, echoes, leased, names, nat_rule, serve
 from lbtest.net import CLIENT, LB, LB_ADDR
 from lbtest.process import wait_until
@@ -70,10 +71,10 @@ def test_clients_are_served_while_the_programs_load(net, daemon, serve, limit):
     serve(0)
     limited = nat_rule([addr()], "limited", LISTEN + 1, acceleration="auto", **{limit: 9})
     d = daemon({"rules": [nat_rule([addr()], acceleration="auto"), limited]})
-    d.spawn()
-    wait_until(lambda: names(ask(net)) == ["0"], 20, "a client is served", every=0.002)
-    held = {line for t in threads(d.pid, "worker")
-            for line in (t / "status").read_text().splitlines() if line.startswith("CapPrm")}
+    with slow_start(d):
+        wait_until(lambda: names(ask(net)) == ["0"], 20, "a client is served")
+        held = {line for t in threads(d.pid, "worker")
+                for line in (t / "status").read_text().splitlines() if line.startswith("CapPrm")}
     # A rule with a limit waits, because flows of an earlier daemon may count towards it.
     assert net.call(CLIENT, ask_one, "", (LB_ADDR[4], LISTEN + 1), START_SECONDS).who == "0"
     assert "graft is in service" in d.log
@@ -85,7 +86,10 @@ def test_clients_are_served_while_the_programs_load(net, daemon, serve, limit):
 
 def test_checks_begin_while_the_programs_load(daemon):
     d = daemon({"rules": [nat_rule([addr()], acceleration="auto",
-                                   health_check={"enabled": True})]}).start()
+                                   health_check={"enabled": True})]})
+    with slow_start(d):
+        wait_until(lambda: " is down" in d.log, 20, "a check has failed")
+    d.wait_ready()
     assert d.log.index(" is down") < d.log.index("graft is in service")
     d.stop()
 
@@ -99,10 +103,10 @@ def test_an_early_client_is_grafted_later(net, daemon, serve):
             return net.connect(LB_ADDR[4], LISTEN)
 
     def early_client():
-        d.spawn()
-        client = wait_until(connect, 20, "a client is accepted", every=0.002)
-        client.sendall(b"a")
-        assert client.recv(1) == b"a" and "graft is in service" not in d.log
+        with slow_start(d):
+            client = wait_until(connect, 20, "a client is accepted")
+            client.sendall(b"a")
+            assert client.recv(1) == b"a" and "graft is in service" not in d.log
         d.wait_ready()
         return client
     with early_client() as client:
@@ -132,11 +136,11 @@ def test_early_clients_leave_descriptors_for_the_programs(net, daemon, serve):
     serve(0)
     d = daemon({"rules": [nat_rule([addr()], acceleration="auto")], "workers": 2},
                wrap=("prlimit", "--nofile=600:600"))
-    d.spawn()
-    wait_until(lambda: names(ask(net)) == ["0"], 20, "a client is served", every=0.002)
     with contextlib.ExitStack() as clients:
-        for _ in range(300):
-            clients.enter_context(net.connect(LB_ADDR[4], LISTEN))
+        with slow_start(d):
+            wait_until(lambda: names(ask(net)) == ["0"], 20, "a client is served")
+            for _ in range(300):
+                clients.enter_context(net.connect(LB_ADDR[4], LISTEN))
         d.wait_ready()
         assert d.count_log("new connections take the path nat"), d.log
     d.kill()

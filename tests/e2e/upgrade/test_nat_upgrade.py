@@ -16,6 +16,7 @@ import pytest
 
 from lbtest import lane as lanes, takeover
 from lbtest.daemon import NO_LEASE, START_SECONDS
+from lbtest.faults import slow_start
 from lbtest.nat import BACK, LISTEN, TO, addr, ask, echo, echoes, names, nat_rule, talk
 from lbtest.nat import by_clients, serve, start, successor  # fixtures
 from lbtest.net import CLIENT, CLIENT_ADDR, LB, LB_ADDR
@@ -82,9 +83,9 @@ def test_a_reload_during_an_upgrade_cuts_no_flow_and_keeps_the_path(net, start, 
     serve(kind=echoes)
     d = start(nat_rule([addr()]))
     with talk(net) as client:
-        new = successor(d).spawn()
-        wait_until(lambda: "sockmap" in new.log, 60, "the old daemon stands still", every=0.001)
-        new.process.signal(signal.SIGSTOP)
+        with slow_start(successor(d)) as new:
+            wait_until(lambda: "sockmap" in new.log, 60, "the old daemon stands still")
+            new.process.signal(signal.SIGSTOP)
         d.process.signal(signal.SIGHUP)
         if not hangs:
             time.sleep(0.2)
@@ -181,9 +182,9 @@ def test_a_handshake_that_outlasts_an_upgrade_is_logged_as_such(net, start, serv
     """The old daemon's program has seen the SYN, and the new daemon accepts the connection."""
     serve()
     old = start(nat_rule([addr()]))
-    new = successor(old).spawn()
-    wait_until(lambda: "sockmap" in new.log, 60, "the path is closed", every=0.001)
-    new.process.signal(signal.SIGSTOP)
+    with slow_start(successor(old)) as new:
+        wait_until(lambda: "sockmap" in new.log, 60, "the path is closed")
+        new.process.signal(signal.SIGSTOP)
     with net.nft(LB, f"chain c {{ type filter hook input priority 0; tcp dport {LISTEN} "
                      "tcp flags ack drop; }"):
         client = net.connect(*TO)
@@ -207,9 +208,9 @@ def test_a_client_outlives_a_backend_that_stops_during_an_upgrade(net, start, se
     old = start(nat_rule([addr(0), addr(1)], balance="first"))
     with net.nft(CLIENT, "chain c { type filter hook output priority 0; tcp flags == ack drop; }"):
         client = net.connect(*TO, seconds=10 * PATIENCE)
-        new = successor(old).spawn()
-        wait_until(lambda: "sockmap" in new.log, 60, "the path is closed", every=0.001)
-        old.process.signal(signal.SIGSTOP)
+        with slow_start(successor(old)) as new:
+            wait_until(lambda: "sockmap" in new.log, 60, "the path is closed")
+            old.process.signal(signal.SIGSTOP)
         takeover.wait_last_step(new)
         stopping.close()
     with client:

@@ -16,7 +16,7 @@ import pytest
 
 from lbtest import bpf, lane as lanes, machine, takeover
 from lbtest.daemon import PROGRAM, rule, without_leases
-from lbtest.faults import Faults
+from lbtest.faults import Faults, slow_start
 from lbtest.net import BACKEND, CLIENT, LB, LB_ADDR
 from lbtest.process import PATIENCE, SAN, run, wait_until
 from lbtest.reloading import (  # echo is a fixture
@@ -504,17 +504,17 @@ def test_a_takeover_without_a_running_daemon_is_an_error(daemon, echo):
 # Log lines of the new daemon: it has received the offer; the old daemon has suspended its work.
 @pytest.mark.parametrize("step", ["takeover: from process", "sockmap is in service"])
 def test_killing_the_new_daemon_before_the_commit_changes_nothing(served, step):
-    new = successor(served).spawn()
-    wait_until(lambda: step in new.log, 60, "it is there", every=0.001)
-    new.crash()
+    with slow_start(successor(served)) as new:
+        wait_until(lambda: step in new.log, 60, "it is there", every=0.001)
+        new.crash()
     wait_until(lambda: served.count_log("has failed: it is gone"), 10, "the old one knows")
 
 
 def test_killing_the_new_daemon_before_its_report_is_read_changes_nothing(served):
     """The new daemon has reported success, but dies before the old one reads the report."""
-    new = successor(served).spawn()
-    wait_until(lambda: "sockmap is in service" in new.log, 60, "it stands still", every=0.001)
-    served.process.signal(signal.SIGSTOP)
+    with slow_start(successor(served)) as new:
+        wait_until(lambda: "sockmap is in service" in new.log, 60, "it stands still")
+        served.process.signal(signal.SIGSTOP)
     takeover.wait_last_step(new)
     threading.Event().wait(0.3)
     new.crash()
@@ -562,11 +562,9 @@ def test_flows_that_end_around_failed_takeovers_leave_the_table(net, daemon, ech
 @contextlib.contextmanager
 def slow_takeover(d, family):
     """Within the block, <d> has lent its grafts. Afterwards the new daemon serves."""
-    new = family(successor(d).spawn())
-    wait_until(lambda: "sockmap is in service" in new.log, 60, "it has the tables", every=0.001)
-    new.process.signal(signal.SIGSTOP)
-    yield
-    new.process.signal(signal.SIGCONT)
+    with slow_start(family(successor(d))) as new:
+        wait_until(lambda: "sockmap is in service" in new.log, 60, "it has the tables")
+        yield
     new.wait_ready()
 
 
