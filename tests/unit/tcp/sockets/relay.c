@@ -120,6 +120,9 @@ static int setup(void **state)
 /* Unix sockets have urgent data only with CONFIG_AF_UNIX_OOB. */
 static int setup_tcp(void **state)
 {
+	/* Without the right to a network of its own, the test uses the host's loopback. */
+	if (!unshare(CLONE_NEWNET))
+		assert_int_equal(sandbox_loopback_up(), 0);
 	return setup_with(connect_tcp);
 }
 
@@ -231,7 +234,8 @@ static size_t share_beside(size_t count)
 	static const char data[1 << 20];
 	int bytes = 4 << 20;
 
-	(void)setsockopt(fx.peer[0], SOL_SOCKET, SO_SNDBUFFORCE, &bytes, sizeof(bytes));
+	if (setsockopt(fx.peer[0], SOL_SOCKET, SO_SNDBUFFORCE, &bytes, sizeof(bytes)))
+		sandbox_skip("a large send buffer needs CAP_NET_ADMIN");
 	(void)setsockopt(fx.pair.leg[1].watch.fd, SOL_SOCKET, SO_SNDBUFFORCE, &bytes,
 			 sizeof(bytes));
 	for (size_t i = 0; i < count; i++)
